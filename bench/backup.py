@@ -26,9 +26,9 @@ from typing import NamedTuple
 
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.client.blocking import Client
+from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
-from blixard.vm.layout import Layout
 from tests.support.daemon import ROOT, DaemonFailed, DaemonProcess, scratch_directory
 from tests.support.leftovers import remove_domains
 

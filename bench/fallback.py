@@ -22,7 +22,7 @@ from blixard.model.transport import ServiceGroup, TransportKind, TransportMode
 from blixard.observability.metrics import Metrics
 from blixard.schema.methods import method
 from blixard.security.principal import Principal
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.transport.admission import Admission
 from blixard.transport.calls import unobserved
 from blixard.transport.limits import Limits

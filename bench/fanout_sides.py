@@ -20,9 +20,9 @@ from bench.hosts_net import NetHost
 from bench.report import CannotMeasure
 from bench.torrents import make_torrent
 from blixard.aiokit.tasks import spawn
+from blixard.images.blobs.stored import StoredImage
 from blixard.images.mover import process
 from blixard.images.ports import FetchOrder
-from blixard.images.stored import StoredImage
 from blixard.model.errors import BlixardError
 from tests.support.movers import Host
 

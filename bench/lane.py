@@ -30,8 +30,8 @@ from bench.copies import Copied, copied, rsync, rsync_over_ssh, scp, versions
 from bench.processes import usage
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.client.aio import AsyncClient
-from blixard.images import manifests
-from blixard.images.layout import Layout
+from blixard.images.blobs import manifests
+from blixard.images.blobs.layout import Layout
 from blixard.images.mover.__main__ import NICENESS
 from blixard.images.ports import FetchOrder
 from blixard.model.errors import BlixardError

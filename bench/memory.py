@@ -12,8 +12,8 @@ from pathlib import Path
 
 from bench.processes import peak_rss_mib
 from bench.report import CannotMeasure, Progress, Report, Target
+from blixard.images.blobs.stored import StoredImage
 from blixard.images.ports import FetchOrder
-from blixard.images.stored import StoredImage
 from blixard.model.errors import BlixardError
 from tests.support.daemon import scratch_directory
 from tests.support.movers import Host

@@ -23,9 +23,9 @@ from blixard.model.placement import PlacementSpec
 from blixard.model.record import ImageRecord, NodeRecord, VmRecord, VmReport
 from blixard.model.vm import DesiredState, Power, VmSpec, VmState
 from blixard.scheduler.plan import plan
-from blixard.scheduler.vms import Wish, given_fields
+from blixard.scheduler.vm.update import Wish, given_fields
 from blixard.security.secretbox import SecretBox
-from blixard.services.drawing import drawn
+from blixard.services.base.generated_values import drawn
 from blixard.state.cluster import ClusterState
 from tests.support.cpus import cpu, machines
 from tests.support.daemon import scratch_directory

@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Any
 
 from bench.report import CannotMeasure
-from blixard.vm.backend import Accelerator, Domain, Nic, Overlay, Seed
-from blixard.vm.layout import VmFiles
-from blixard.vm.libvirt.domain_xml import Cache, domain_xml
-from blixard.vm.seed import build_seed
+from blixard.hypervisor.contract.backend import Accelerator, Domain, Nic, Overlay, Seed
+from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.seed import build_seed
+from blixard.hypervisor.libvirt.xml.domain import Cache, domain_xml
 from tests.support.daemon import ROOT
 
 URI = "qemu:///system"

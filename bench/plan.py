@@ -12,7 +12,7 @@ import time
 from statistics import median
 
 from bench.report import Progress, Report, Target
-from blixard.images.manifest import CHUNK_BYTES, DIGEST_BYTES, Manifest
+from blixard.images.formats.manifest import CHUNK_BYTES, DIGEST_BYTES, Manifest
 from blixard.images.swarm.contacts import MOST_HOLDERS, MOST_OTHERS, Contacts
 from blixard.images.swarm.pieces import Pieces, set_of
 from blixard.images.swarm.planner import Planner

@@ -18,7 +18,7 @@ from blixard.model.base import Value
 from blixard.model.requests import RenewCertificateReply, RenewCertificateRequest
 from blixard.schema.methods import method
 from blixard.security.pki import NodeCredentials
-from blixard.services.call import Call, Dispatcher
+from blixard.services.base.call import Call, Dispatcher
 from blixard.transport.admission import Admission
 from blixard.transport.calls import Origin, authenticate, unobserved
 from blixard.transport.endpoint import Endpoint

@@ -22,18 +22,18 @@ from blixard.model.image import ImageFormat
 from blixard.model.record import ImageRecord, NodeRecord
 from blixard.model.vm import DesiredState, VmSpec
 from blixard.scheduler.plan import plan
-from blixard.scheduler.vms import Plan, Wish, given_fields
+from blixard.scheduler.vm.update import Plan, Wish, given_fields
 from blixard.schema.methods import BY_KEY
 from blixard.security.cedar import PolicySet
 from blixard.security.policy import CLUSTER, Permission
 from blixard.security.principal import Principal
 from blixard.security.secretbox import SecretBox
-from blixard.services import views
-from blixard.services.about import resources
-from blixard.services.call import Call
-from blixard.services.checks import check
-from blixard.services.drawing import drawn
-from blixard.services.judge import Judge
+from blixard.services.authz.authorizer import Judge
+from blixard.services.base.call import Call
+from blixard.services.base.generated_values import drawn
+from blixard.services.base.resources import resources
+from blixard.services.validation.stage import check
+from blixard.services.views import records as views
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
 

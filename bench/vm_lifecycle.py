@@ -24,10 +24,10 @@ from bench.plain_libvirt import PlainLibvirt
 from bench.processes import usage
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.client.aio import AsyncClient
+from blixard.hypervisor.libvirt.host.accelerator import BOOT_DISK
 from blixard.model.errors import BlixardError
 from blixard.model.placement import PlacementRules
 from blixard.model.vm import Power, VmSpec, WaitCondition
-from blixard.vm.libvirt.accelerator import BOOT_DISK
 from tests.support.daemon import DaemonFailed, DaemonProcess, scratch_directory
 
 ONE_RATIO_MAX = 1.15

@@ -10,7 +10,8 @@ A request to start a VM takes these steps:
 2. `blixard.services` authenticates, authorizes and validates the request and proposes a command.
 3. `blixard.consensus` commits the command to the replicated log.
 4. `blixard.state` applies the command on every node, which changes the VM's desired state.
-5. On the VM's node, `blixard.reconcile` sees the change and starts the domain through `blixard.vm`.
+5. On the VM's node, `blixard.reconcile` sees the change and starts the domain through
+`blixard.hypervisor`.
 """
 
 __version__: str

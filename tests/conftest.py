@@ -72,7 +72,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--short-cpu-probe",
         action="store_true",
-        help="in tests/vm, libvirt asks each new QEMU for its CPU at once, and not flag by flag",
+        help="in tests/hypervisor, libvirt reads the CPU flags of each new QEMU with one query",
     )
     for option, text in (("--inside", "only the tests"), ("--outside", "none of the tests")):
         parser.addoption(

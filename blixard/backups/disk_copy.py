@@ -9,7 +9,7 @@ from blixard.backups import contents
 from blixard.backups.manifest import LIST_BLOCKS, Content
 from blixard.backups.packs import PIECE_BYTES
 from blixard.backups.visit import Visit
-from blixard.vm.checkpoints import BLOCK_BYTES, READ_BYTES_MAX, DiskReader, Extent
+from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, READ_BYTES_MAX, DiskReader, Extent
 
 assert BLOCK_BYTES == PIECE_BYTES, "the format has one piece for each block"
 

@@ -1,17 +1,17 @@
 """The ``blixard`` command line, built with typer on the public client library.
 
 Each command group has its own module, and the ``..._views`` modules format results. Start with
-`blixard.cli.main` for the command tree, and `blixard.cli.vm_power` for typical commands. The
+`blixard.cli.main` for the command tree, and `blixard.cli.vm.power` for typical commands. The
 docstring of a command function is its ``--help`` text.
 
 ``blixard vm start web1`` takes these steps:
 
 1. `blixard.cli.main` builds the command tree, and typer parses the arguments.
-2. `blixard.cli.options` merges the shared options, and asks for confirmation if required.
-3. `blixard.cli.performing` runs the command's coroutine with a `blixard.cli.session.Session`.
+2. `blixard.cli.base.options` merges the shared options, and asks for confirmation if required.
+3. `blixard.cli.base.runner` runs the command's coroutine with a `blixard.cli.base.session.Session`.
 4. The command calls `start_vm` on the session's client, and waits until the VM is running.
 5. The session prints the result as text, JSON or YAML.
 
-If a call raises BlixardError, `blixard.cli.hints` adds a suggestion, and `blixard.cli.failures`
-determines the exit code.
+If a call raises BlixardError, `blixard.cli.base.hints` adds a suggestion, and
+`blixard.cli.base.failures` determines the exit code.
 """

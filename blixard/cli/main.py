@@ -11,43 +11,26 @@ from typing import Any
 import typer
 import typer.main
 
-from blixard.cli import (
-    audit,
-    backup_schedule,
-    balance,
-    cert,
-    cert_caller,
-    cluster,
-    cluster_join,
-    console,
-    encodings,
-    failures,
-    image,
-    members,
-    network,
-    node,
-    node_drain,
-    operation,
-    options,
-    placement,
-    platform,
-    policy,
-    quota,
-    token,
-    transport,
-    vm,
-    vm_adopt,
-    vm_archive,
-    vm_backup,
-    vm_clone,
-    vm_display,
-    vm_migrate,
-    vm_recovery,
-    vm_snapshot,
-    volume,
-)
+from blixard.cli.access import audit, client_cert, policy, quota, token
+from blixard.cli.backup import commands as vm_backup
+from blixard.cli.backup import schedule as backup_schedule
+from blixard.cli.base import encodings, failures, options
+from blixard.cli.base.failures import Failed, OutputLost, SomeFailed
+from blixard.cli.cluster import cert, members, node, placement, platform, transport
+from blixard.cli.cluster import join as cluster_join
+from blixard.cli.cluster import status as cluster
 from blixard.cli.doctor import command as doctor
-from blixard.cli.failures import Failed, OutputLost, SomeFailed
+from blixard.cli.guest import console
+from blixard.cli.images import commands as image
+from blixard.cli.migration import balance, operation
+from blixard.cli.migration import drain as node_drain
+from blixard.cli.migration import migrate as vm_migrate
+from blixard.cli.replication import failover
+from blixard.cli.vm import adopt, import_export, network, volume
+from blixard.cli.vm import clone as vm_clone
+from blixard.cli.vm import commands as vm
+from blixard.cli.vm import display as vm_display
+from blixard.cli.vm import snapshot as vm_snapshot
 
 
 @cache
@@ -59,17 +42,17 @@ def build() -> Any:
     platform.add_to(members.app)
     balance.add_to(members.app)
     placement.add_to(members.app)
-    cert_caller.add_to(cert.app)
+    client_cert.add_to(cert.app)
     console.add_to(app)
     doctor.add_to(app)
     node_drain.add_to(node.app)
     vm_display.add_to(vm.app)
     vm_snapshot.add_to(vm.app)
     vm_migrate.add_to(vm.app)
-    vm_recovery.add_to(vm.app)
+    failover.add_to(vm.app)
     vm_clone.add_to(vm.app)
-    vm_archive.add_to(vm.app)
-    vm_adopt.add_to(vm.app)
+    import_export.add_to(vm.app)
+    adopt.add_to(vm.app)
     vm_backup.app.add_typer(backup_schedule.app, name="schedule")
     vm_backup.add_to(vm.app)
     app.add_typer(vm.app, name="vm")

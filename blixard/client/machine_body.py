@@ -14,9 +14,9 @@ from blixard.aiokit.blocking import in_thread
 from blixard.client.caller import Body
 from blixard.client.source_files import Slice, whole_file
 from blixard.client.upload import CHUNK_BYTES, FileBody, Progress
-from blixard.machines import reading, tar_headers, upload
-from blixard.machines.machine import Machine, Part, base_name, words
-from blixard.machines.manifest import Digests, Manifest
+from blixard.foreign_vms import reading, tar_headers, upload
+from blixard.foreign_vms.machine import Machine, Part, base_name, words
+from blixard.foreign_vms.manifest import Digests, Manifest
 from blixard.model import vm_archive
 from blixard.model.errors import invalid
 
@@ -244,7 +244,7 @@ def _look_for(part: Part, places: Sequence[Path], number: str) -> Path | None:
 
 
 def _packed(source: _Source, dry_run: bool) -> Iterator[bytes | Slice]:
-    """Yield the archive in the format that `blixard.machines.upload` describes."""
+    """Yield the archive in the format that `blixard.foreign_vms.upload` describes."""
     members: dict[str, bytes | Slice | None] = {
         upload.DESCRIPTION: source.description,
         upload.MANIFEST: source.manifest,

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING
 import structlog
 
 from blixard.config.settings import Settings
-from blixard.daemon import host
+from blixard.daemon.host import facts as host
 from blixard.model.errors import BlixardError, Code
 from blixard.observability.metrics import Metrics
 from blixard.security.pki import NodeCredentials
 from blixard.security.sandbox import CONFINERS
-from blixard.services.call import Dispatcher
+from blixard.services.base.call import Dispatcher
 from blixard.transport.admission import Admission
 from blixard.transport.calls import Observer
 from blixard.transport.grpc.server import GrpcServer
@@ -26,7 +26,7 @@ from blixard.transport.lines import Answer
 from blixard.transport.proxies import Proxies
 
 if TYPE_CHECKING:
-    from blixard.daemon.quic import QuicListener
+    from blixard.daemon.peers.quic import QuicListener
 
 _log = structlog.get_logger(__name__)
 
@@ -133,7 +133,7 @@ def _quic_listener(
     observer: Observer,
     limits: Limits,
 ) -> QuicListener:
-    from blixard.daemon.quic import QuicListener  # noqa: PLC0415 - saves 10% of startup time
+    from blixard.daemon.peers.quic import QuicListener  # noqa: PLC0415 - saves 10% of startup time
 
     return QuicListener(
         settings,

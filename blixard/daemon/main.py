@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from blixard import __version__
 from blixard.aiokit.blocking import in_thread
 from blixard.config.loader import DEFAULT_PATH, Loaded, load
-from blixard.daemon.notify import READY, notify
+from blixard.daemon.host.systemd import READY, notify
 from blixard.model.errors import BlixardError, invalid
 from blixard.observability import logging
 
@@ -47,7 +47,7 @@ def main() -> None:
         return
     logging.configure(loaded.settings.log.level, loaded.settings.log.format)
     if arguments.recover or arguments.restore:
-        from blixard.daemon.begin_anew import begin_anew  # noqa: PLC0415 - rarely needed
+        from blixard.daemon.cluster.recovery_prompts import begin_anew  # noqa: PLC0415 - rarely needed
 
         sys.exit(begin_anew(loaded.settings, arguments.restore, yes=arguments.yes))
     with asyncio.Runner(loop_factory=_event_loop(loaded.settings.node.event_loop)) as runner:

@@ -21,11 +21,18 @@ from blixard.consensus.ports import Consensus
 from blixard.consensus.raft.alone import Alone
 from blixard.consensus.raft.membership import Membership
 from blixard.consensus.raft.ports import Network
-from blixard.daemon import host
-from blixard.daemon.audit_writer import AuditWriter
-from blixard.daemon.audited import audited, open_trail
-from blixard.daemon.backup_stores import backup_stores, start_scrubs, update_backup_stores
-from blixard.daemon.bare import (
+from blixard.daemon.backup.schedules import schedule_loop, update_schedules
+from blixard.daemon.backup.stores import backup_stores, start_scrubs, update_backup_stores
+from blixard.daemon.cluster.engines import make_engine
+from blixard.daemon.cluster.leader_loops import Part
+from blixard.daemon.cluster.registration import Presence
+from blixard.daemon.cluster.timekeeping import clocks_of, unix_ms
+from blixard.daemon.cluster.upgrade_secrets import seal_old_secrets
+from blixard.daemon.host import facts as host
+from blixard.daemon.host.node_report import describe
+from blixard.daemon.host.systemd import notify
+from blixard.daemon.images.setup import make_fetcher, make_scrub, make_store
+from blixard.daemon.stubs import (
     NoImages,
     NoStandbyWays,
     NoTunnels,
@@ -36,19 +43,21 @@ from blixard.daemon.bare import (
     nobody,
     not_located,
 )
-from blixard.daemon.description import describe
-from blixard.daemon.engines import make_engine
-from blixard.daemon.gauges import update_gauges, update_host, update_standbys, update_standing
-from blixard.daemon.guest_access import GuestAccess
-from blixard.daemon.image_parts import make_fetcher, make_scrub, make_store
-from blixard.daemon.metered import MeteredConsensus
-from blixard.daemon.notify import notify
-from blixard.daemon.old_secrets import seal_old_secrets
-from blixard.daemon.presence import Presence
-from blixard.daemon.scheduling import schedule_loop, update_schedules
-from blixard.daemon.taking_part import Part
-from blixard.daemon.timekeeping import clocks_of, unix_ms
-from blixard.daemon.vm_work import VmWork
+from blixard.daemon.telemetry.audit_writer import AuditWriter
+from blixard.daemon.telemetry.audited_state import audited, open_trail
+from blixard.daemon.telemetry.consensus_metrics import MeteredConsensus
+from blixard.daemon.telemetry.gauges import (
+    update_gauges,
+    update_host,
+    update_standbys,
+    update_standing,
+)
+from blixard.daemon.vm.guest_access import GuestAccess
+from blixard.daemon.vm.loops import VmWork
+from blixard.hypervisor.contract.backend import Backend
+from blixard.hypervisor.contract.tunnels import Tunnels
+from blixard.hypervisor.host.layout import Layout
+from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.images.ports import ImageMover
 from blixard.model import command as c
 from blixard.model.base import Value
@@ -56,29 +65,25 @@ from blixard.model.record import Outcome, VmRecord
 from blixard.model.requests import TransportStatusReply
 from blixard.model.secret import user_data_of
 from blixard.observability.metrics import Metrics
-from blixard.reconcile.image_copies import CopyPorts, ImageCopies
-from blixard.reconcile.image_loop import ImageLoop
-from blixard.reconcile.member_loop import MemberPorts
+from blixard.reconcile.backup.schedule_loop import ScheduleLoop
+from blixard.reconcile.cluster.member_loop import MemberPorts
+from blixard.reconcile.images.loop import ImageLoop
+from blixard.reconcile.images.replicas import CopyPorts, ImageCopies
 from blixard.reconcile.ports import Ports
-from blixard.reconcile.schedule_loop import ScheduleLoop
-from blixard.reconcile.standby_ports import StandbyPorts, StandbyWays
+from blixard.reconcile.replication.ports import StandbyPorts, StandbyWays
 from blixard.reconcile.volume_files import VolumeFiles
+from blixard.replication.store import StandbyStore
 from blixard.security.audit.trail import Trail
 from blixard.security.issuing import Issuer
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.rates import Rates
 from blixard.security.secretbox import SecretBox, open_box
-from blixard.services.arrivals import Arrivals
-from blixard.services.core import Ask, Certificates, Core, Moves
-from blixard.services.image_copies import whole_on
-from blixard.services.image_health import ImageHealth
+from blixard.services.base.context import Ask, Certificates, Core, Moves
+from blixard.services.base.image_health import ImageHealth
+from blixard.services.images.orphan_sweep import Arrivals
+from blixard.services.images.replicas import whole_on
 from blixard.services.pipeline import Pipeline
-from blixard.standby.store import StandbyStore
 from blixard.state.cluster import ClusterState
-from blixard.vm.backend import Backend
-from blixard.vm.layout import Layout
-from blixard.vm.permit_files import PermitFiles
-from blixard.vm.tunnels import Tunnels
 
 _log = structlog.get_logger(__name__)
 
@@ -109,7 +114,7 @@ class Node:
 
     If the node has peers, set these attributes before calling `pipeline`: `image_mover` (fetches
     images from peers), `tunnels` (carries migrations), `ask` (calls another node) and `locate` (see
-    `blixard.services.core.Core`).
+    `blixard.services.base.context.Core`).
 
     :param now_ms: Unix time in milliseconds.
     :param on_failure: called on an unexpected exception in a background task.

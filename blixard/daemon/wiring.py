@@ -14,23 +14,23 @@ from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
 from blixard.config.forms import is_unspecified, parse_bind_address
 from blixard.config.settings import Settings
-from blixard.daemon import host
-from blixard.daemon.directories import prepare
-from blixard.daemon.engines import Settled
-from blixard.daemon.hypervisor import make_backend
+from blixard.daemon.cluster.engines import Settled
+from blixard.daemon.cluster_switch import Mover
+from blixard.daemon.host import facts as host
+from blixard.daemon.host.directories import prepare
+from blixard.daemon.host.hypervisor import make_backend
 from blixard.daemon.joining.first import enter_first
-from blixard.daemon.joining.mover import Mover
 from blixard.daemon.listeners import Listeners, require_programs
-from blixard.daemon.member_certificate import renewed
 from blixard.daemon.node import STOPPING, Node
-from blixard.daemon.peers import MemberListener, Switch
-from blixard.daemon.renewal import Renewal
+from blixard.daemon.peers.certificate import renewed
+from blixard.daemon.peers.certificate_renewal import Renewal
+from blixard.daemon.peers.connections import MemberListener, Switch
+from blixard.hypervisor.contract.backend import Backend
 from blixard.model.errors import BlixardError, Code
 from blixard.security.pki import NodeCredentials, ensure, server_ssl_context
-from blixard.services.front import Front
+from blixard.services.backup.restore_files import keep_tidy
 from blixard.services.pipeline import Pipeline
-from blixard.services.vm_restore_files import keep_tidy
-from blixard.vm.backend import Backend
+from blixard.services.startup_gate import Front
 
 _log = structlog.get_logger(__name__)
 
@@ -125,7 +125,7 @@ class Daemon:
             work = self.mover.follow_role()
             self._role = spawn(work, name="role", on_failure=self._node.on_failure)
         if self.settings.transport.http.announce:
-            from blixard.daemon.announcing import announce, failed  # noqa: PLC0415 - rarely used
+            from blixard.daemon.host.mdns import announce, failed  # noqa: PLC0415 - rarely used
 
             work = announce(self._node.identity, self._listeners.addresses["https"])
             self._announcement = spawn(work, name="announcement", on_failure=failed)

@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable
 import structlog
 
 from blixard.aiokit.own_thread import OwnThread
-from blixard.images.scrub_plan import Due, next_due, pause_seconds
+from blixard.images.blobs.scrub_plan import Due, next_due, pause_seconds
+from blixard.images.blobs.verify import Rehash
 from blixard.images.store import ImageStore
-from blixard.images.verifying import Rehash
 from blixard.model.errors import BlixardError
 
 SLICE_BYTES = 4 << 20

@@ -19,23 +19,24 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
-from blixard.images import forms, manifests, resuming
-from blixard.images.comparing import Comparison
-from blixard.images.copying import check_unchanged, precheck
-from blixard.images.failures import storage_errors
-from blixard.images.formats import MAX_VIRTUAL_SIZE_BYTES, parse_declared_format
-from blixard.images.holding import Holds
-from blixard.images.keeping import Keeping, Kept
-from blixard.images.layout import Layout, check_sha256, set_mark, sync_directory
-from blixard.images.manifest import Kind
-from blixard.images.partial import PartialFile, remove_stale
-from blixard.images.preparing import Preparer, form_of
-from blixard.images.published import Published, check_hashes, hashed
-from blixard.images.room import Room
-from blixard.images.space import Reservation
-from blixard.images.stored import StoredImage, read, read_all
-from blixard.images.upload import Examine, Upload
-from blixard.images.verifying import Progress, Step, at_once, last_verified, note, rehashed
+from blixard.images.blobs import incoming_files, manifests
+from blixard.images.blobs.errors import storage_errors
+from blixard.images.blobs.layout import Layout, check_sha256, set_mark, sync_directory
+from blixard.images.blobs.leases import Holds
+from blixard.images.blobs.space import Reservation
+from blixard.images.blobs.stored import StoredImage, read, read_all
+from blixard.images.blobs.usage import Room
+from blixard.images.blobs.verify import Progress, Step, at_once, last_verified, note, rehashed
+from blixard.images.formats import containers
+from blixard.images.formats.detect import MAX_VIRTUAL_SIZE_BYTES, parse_declared_format
+from blixard.images.formats.manifest import Kind
+from blixard.images.importing.checksums import Published, check_hashes, hashed
+from blixard.images.importing.compare import Comparison
+from blixard.images.importing.from_file import check_unchanged, precheck
+from blixard.images.importing.partial import PartialFile, remove_stale
+from blixard.images.importing.prepare import Preparer, form_of
+from blixard.images.importing.resume import Keeping, Kept
+from blixard.images.importing.upload import Examine, Upload
 from blixard.model.errors import BlixardError, Code, invalid
 
 _log = logging.getLogger(__name__)
@@ -85,7 +86,7 @@ class ImageStore:
         def prepare() -> None:
             self._layout.make()
             remove_stale(self._layout.partial)
-            resuming.remove_old(self._layout, time.time())
+            incoming_files.remove_old(self._layout, time.time())
             manifests.remove_orphans(self._layout)
 
         with storage_errors(self.root, "open the image store"):
@@ -152,7 +153,7 @@ class ImageStore:
 
     async def is_archive(self, sha256: str) -> bool:
         """Return whether an image is a tar or zip archive that was imported as a raw disk."""
-        return await in_thread(lambda: _stored_form(self.path(sha256), "")) in forms.ARCHIVES
+        return await in_thread(lambda: _stored_form(self.path(sha256), "")) in containers.ARCHIVES
 
     def path(self, sha256: str) -> Path:
         """Return the path of an image, which need not exist. Use `hold` to access the file.
@@ -274,7 +275,7 @@ class ImageStore:
         :raises BlixardError: INTERNAL when the disk fails.
         """
         with storage_errors(self.root, "remove what arrived long ago"):
-            await in_thread(lambda: resuming.remove_old(self._layout, time.time()))
+            await in_thread(lambda: incoming_files.remove_old(self._layout, time.time()))
 
     async def room(self) -> tuple[int, int]:
         """Return the bytes that images use and the bytes still available to images.
@@ -300,7 +301,7 @@ class ImageStore:
             form = await in_thread(
                 lambda: _stored_form(self.path(expected_sha256), declared_format)
             )
-            if published is None or form in forms.STORED:
+            if published is None or form in containers.STORED:
                 return Comparison(
                     expected_sha256, self.get, size=size, declared_format=declared_format
                 )
@@ -386,12 +387,12 @@ def _is_read_in_place(fd: int, declared_format: str) -> bool:
     qemu-img reopens the file as the sandbox user, so its input has to be world-readable.
     """
     form = form_of(fd, declared_format)
-    if form in forms.CONVERTED or form is forms.Form.TAR:
+    if form in containers.CONVERTED or form is containers.Form.TAR:
         return bool(os.fstat(fd).st_mode & stat.S_IROTH)
-    return form not in forms.STORED
+    return form not in containers.STORED
 
 
-def _stored_form(path: Path, declared_format: str) -> forms.Form | None:
+def _stored_form(path: Path, declared_format: str) -> containers.Form | None:
     """Return the format that an import would detect in a stored file, or None if it is no disk."""
     try:
         with path.open("rb") as file:

@@ -147,9 +147,9 @@ class ChangeVm(Value, frozen=True, tag="change_vm"):
     the user-data in `spec`, and the proposer encrypts it into this field.
 
     `tenant` transfers the VM to another tenant, with its volumes and the images that no other VM
-    needs: see :mod:`blixard.state.handover`. `platform` is the number of the CPU baseline to use
-    from the next start, or 0 for none. `home` is the new home node, or '' for none. `again` means
-    that the VM was running before its host rebooted, so no limit prevents the start.
+    needs: see :mod:`blixard.state.vm.tenant_transfer`. `platform` is the number of the CPU baseline
+    to use from the next start, or 0 for none. `home` is the new home node, or '' for none. `again`
+    means that the VM was running before its host rebooted, so no limit prevents the start.
     """
 
     uuid: str

@@ -280,7 +280,7 @@ class ImageRecord(Value, frozen=True):
     manifest; it is UNSET until a holder reports it, and never changes afterwards. `placing` is the
     requested placement; UNSET if there is none. `source` is UNSET if the image is the imported file
     itself and no other hash is known. `witnesses` are the first nodes that confirmed `manifest`
-    against their own replica: see `blixard.state.witnesses`.
+    against their own replica: see `blixard.state.images.witnesses`.
     """
 
     name: str

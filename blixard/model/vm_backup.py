@@ -1,4 +1,7 @@
-"""Public types for VM backups. For backups of the cluster state, see `blixard.state.backup`."""
+"""Public types for VM backups.
+
+For backups of the cluster state, see `blixard.state.nodes.state_backup`.
+"""
 
 from __future__ import annotations
 

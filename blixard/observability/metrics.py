@@ -279,7 +279,10 @@ class ImageTransferMetrics:
 
 
 class MigrationMetrics:
-    """Metrics of VM migrations. Implements `blixard.tunnels.client.Observer` for live migration."""
+    """Metrics of VM migrations.
+
+    Implements `blixard.dataplane.tunnel.client.Observer` for live migration.
+    """
 
     def __init__(self, registry: CollectorRegistry) -> None:
         self._known: frozenset[str] | None = None

@@ -3,8 +3,8 @@
 Each loop watches the replicated state, acts, and proposes the result as a command. Most decisions
 are pure functions, separate from the loops that do the I/O. The daemon passes each loop its
 dependencies in a ports object. Some loops act only on the leader: membership, liveness, batch
-operations and migration deadlines. Start with `blixard.reconcile.loop`, `blixard.reconcile.worker`
-and `blixard.reconcile.plan`.
+operations and migration deadlines. Start with `blixard.reconcile.vm.loop`,
+`blixard.reconcile.vm.worker` and `blixard.reconcile.vm.plan`.
 
 A request to start a VM takes this path once its command is applied:
 

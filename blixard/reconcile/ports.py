@@ -7,16 +7,16 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
 from blixard.aiokit.watermark import Watch
+from blixard.hypervisor.contract.backend import Backend
+from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.model.command import Body
 from blixard.model.record import Outcome, VmRecord
-from blixard.reconcile.hands import Hands
-from blixard.reconcile.image_copies import ImageCopies
+from blixard.reconcile.images.replicas import ImageCopies
+from blixard.reconcile.vm_locks import Hands
 from blixard.reconcile.volume_files import VolumeFiles
-from blixard.standby.store import StandbyStore
+from blixard.replication.store import StandbyStore
 from blixard.state.cluster import ClusterState
-from blixard.vm.backend import Backend
-from blixard.vm.layout import VmFiles
-from blixard.vm.permit_files import PermitFiles
 
 PLACES = 8
 """The maximum number of VMs and volumes that are worked on concurrently.

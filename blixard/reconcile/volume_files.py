@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+from blixard.hypervisor.contract.backend import Backend, Disk
+from blixard.hypervisor.host.keyed_queue import SerialWork
 from blixard.model.errors import BlixardError, Code
 from blixard.model.volume import MIB, VolumeRecord
-from blixard.vm.backend import Backend, Disk
-from blixard.vm.serial import SerialWork
 
 
 class VolumeFiles:

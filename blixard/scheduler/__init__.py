@@ -6,12 +6,14 @@ dry run make the same decision. Start with `blixard.scheduler.plan`.
 Creating a VM proceeds as follows:
 
 1. `blixard.scheduler.plan.plan` receives the state and a `Wish`, the VM's desired state.
-2. `blixard.scheduler.new_vm.outlined` fills in defaults and runs the node-independent checks.
-3. `blixard.scheduler.placement.choose` tries nodes in the order of `blixard.scheduler.ranking`.
-4. `blixard.scheduler.new_vm.create` checks one node and resolves volumes and addresses on it.
-5. The first node that passes yields a `Plan` with a `CreateVm` command.
+2. `blixard.scheduler.vm.create.outlined` fills in defaults and runs the node-independent checks.
+3. `blixard.scheduler.placement.filters.choose` tries nodes in the order of
+`blixard.scheduler.placement.scores`. 4. `blixard.scheduler.vm.create.create` checks one node and
+resolves volumes and addresses on it. 5. The first node that passes yields a `Plan` with a
+`CreateVm` command.
 
-Other entry points: `blixard.scheduler.moves` (migration), `blixard.scheduler.drain`,
-`blixard.scheduler.balancing` (rebalance), `blixard.scheduler.standbys` (replica placement),
-`blixard.scheduler.vm_recovery` (failover) and `blixard.scheduler.backup_turns` (due backups).
+Other entry points: `blixard.scheduler.migration.plan` (migration), `blixard.scheduler.drain.drain`,
+`blixard.scheduler.drain.balance_plan` (rebalance), `blixard.scheduler.replication.targets` (replica
+placement), `blixard.scheduler.replication.failover` (failover) and `blixard.scheduler.backup.due`
+(due backups).
 """

@@ -11,13 +11,15 @@ from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.placement import ANY_NODE, NodeVerdict, Verdict
 from blixard.model.vm import DesiredState
-from blixard.scheduler import clones, new_vm, vms
-from blixard.scheduler.placement import choose, nowhere, verdicts
-from blixard.scheduler.vms import Plan, Wish
-from blixard.state.clones import why_left_alone, why_unchanged
+from blixard.scheduler.placement.filters import choose, nowhere, verdicts
+from blixard.scheduler.vm import clones
+from blixard.scheduler.vm import create as new_vm
+from blixard.scheduler.vm import update as vms
+from blixard.scheduler.vm.update import Plan, Wish
 from blixard.state.cluster import ClusterState
-from blixard.state.cordons import why_refused
-from blixard.state.image_sources import holders_of
+from blixard.state.images.sources import holders_of
+from blixard.state.placement.cordons import why_refused
+from blixard.state.vm.clones import why_left_alone, why_unchanged
 
 
 def plan(state: ClusterState, wish: Wish) -> Plan:

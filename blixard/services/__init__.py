@@ -1,7 +1,7 @@
 """Implements the API methods and the request pipeline that every transport shares.
 
 Start with `blixard.services.pipeline` (the stages of a call), `blixard.services.handlers` (the
-handler of each method) and `blixard.services.core` (the context that handlers receive).
+handler of each method) and `blixard.services.base.context` (the context that handlers receive).
 
 A CreateVm call runs as follows:
 
@@ -13,7 +13,7 @@ A CreateVm call runs as follows:
 5. The handler, `VmService.create_vm`, passes a decision function to `Request.commit`. That
    function uses `blixard.scheduler` to build a command from the current state.
 6. `commit` authorizes and proposes the command. After a conflict, it decides again.
-7. The handler builds the reply from the applied state, with `blixard.services.views`.
+7. The handler builds the reply from the applied state, with `blixard.services.views.records`.
 
 The reply means that the desired state is committed. The control loops in `blixard.reconcile` then
 create the guest.

@@ -5,47 +5,41 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from blixard.services import (
-    certificates,
-    enrolments,
-    guest,
-    image_copies,
-    image_placing,
-    image_transfers,
-    joining,
-    nodes,
-    old_disks,
-    operation,
-    operation_forecast,
-    placement_rules,
-    platform,
-    schedules,
-    vm_backup,
-    vm_recovery,
-)
-from blixard.services.advice import advised, advised_at_last
-from blixard.services.alone import start_vm_alone
-from blixard.services.arrivals import Arrivals
-from blixard.services.audit import AuditService
-from blixard.services.backup import backup_state
-from blixard.services.cluster import ClusterService
-from blixard.services.core import Request
-from blixard.services.fullness import minding_room
-from blixard.services.governing import PolicyService, QuotaService
-from blixard.services.image import ImageService
-from blixard.services.image_export import export_vm_image
-from blixard.services.image_imports import ImageImports
-from blixard.services.members import MemberService
-from blixard.services.new_tenant import minding_tenants
-from blixard.services.snapshots import SnapshotService
-from blixard.services.tokens import TokenService
-from blixard.services.transports import get_transport_status
-from blixard.services.vm import VmService
-from blixard.services.vm_adopt import discard_foreign_domain, list_foreign_domains
-from blixard.services.vm_export import export_vm
-from blixard.services.vm_restore import RestoreService
-from blixard.services.volume import VolumeService
-from blixard.services.volume_restore import VolumeRestoreService
+from blixard.services.access.policies_quotas import PolicyService, QuotaService
+from blixard.services.access.tokens import TokenService
+from blixard.services.audit.service import AuditService
+from blixard.services.backup import schedules
+from blixard.services.backup import service as vm_backup
+from blixard.services.backup.restore import RestoreService
+from blixard.services.backup.restore_volume import VolumeRestoreService
+from blixard.services.base.context import Request
+from blixard.services.capacity_warnings import minding_room
+from blixard.services.cluster import certificates, enrolments, placement_rules, platform
+from blixard.services.cluster import join as joining
+from blixard.services.cluster.members import MemberService
+from blixard.services.cluster.service import ClusterService
+from blixard.services.cluster.state_backup import backup_state
+from blixard.services.cluster.transports import get_transport_status
+from blixard.services.guest import agent
+from blixard.services.images import distribution
+from blixard.services.images import replicas as image_copies
+from blixard.services.images import transfers as image_transfers
+from blixard.services.images.export import export_vm_image
+from blixard.services.images.imports import ImageImports
+from blixard.services.images.orphan_sweep import Arrivals
+from blixard.services.images.service import ImageService
+from blixard.services.importing.adopt import discard_foreign_domain, list_foreign_domains
+from blixard.services.importing.export import export_vm
+from blixard.services.migration import drain as nodes
+from blixard.services.migration import estimate as operation_forecast
+from blixard.services.migration import operations as operation
+from blixard.services.replication import failover, old_disks
+from blixard.services.tenant_warnings import minding_tenants
+from blixard.services.vm.service import VmService
+from blixard.services.vm.snapshots import SnapshotService
+from blixard.services.vm.start_without_quorum import start_vm_alone
+from blixard.services.vm.volumes import VolumeService
+from blixard.services.vm.warnings import advised, advised_at_last
 
 
 def handlers(
@@ -83,9 +77,9 @@ def handlers(
         "VmImageService/FetchVmImage": imports.fetch_vm_image,
         "VmImageService/VerifyVmImage": image.verify_vm_image,
         "VmImageService/ExportVmImage": export_vm_image,
-        "VmImageService/PrefetchVmImage": image_placing.prefetch_vm_image,
-        "VmImageService/PinVmImage": image_placing.pin_vm_image,
-        "VmImageService/ReplicateVmImage": image_placing.replicate_vm_image,
+        "VmImageService/PrefetchVmImage": distribution.prefetch_vm_image,
+        "VmImageService/PinVmImage": distribution.pin_vm_image,
+        "VmImageService/ReplicateVmImage": distribution.replicate_vm_image,
         "VmImageService/DropVmImageCopy": image_copies.drop_vm_image_copy,
         "VmImageService/ListVmImageCopies": image_copies.list_vm_image_copies,
         "VmImageService/ListImageTransfers": image_transfers.list_image_transfers,
@@ -95,8 +89,8 @@ def handlers(
         "ClusterService/RaisePlatform": platform.raise_platform,
         "ClusterService/GetPlacementRules": placement_rules.get_placement_rules,
         "ClusterService/SetPlacementRules": placement_rules.set_placement_rules,
-        "ClusterService/GetImageRules": image_placing.get_image_rules,
-        "ClusterService/SetImageRules": image_placing.set_image_rules,
+        "ClusterService/GetImageRules": distribution.get_image_rules,
+        "ClusterService/SetImageRules": distribution.set_image_rules,
         "ClusterService/GetClusterStatus": cluster.get_cluster_status,
         "ClusterService/HealthCheck": cluster.health_check,
         "ClusterService/JoinCluster": joining.join_cluster,
@@ -120,9 +114,9 @@ def handlers(
         "VmService/OpenVmConsole": vm.open_vm_console,
         "AuditService/ListAuditEvents": audit.list_audit_events,
         "AuditService/VerifyAudit": audit.verify_audit,
-        "VmService/ExecInVm": guest.exec_in_vm,
-        "VmService/CopyToVm": guest.copy_to_vm,
-        "VmService/CopyFromVm": guest.copy_from_vm,
+        "VmService/ExecInVm": agent.exec_in_vm,
+        "VmService/CopyToVm": agent.copy_to_vm,
+        "VmService/CopyFromVm": agent.copy_from_vm,
         "VmService/OpenVmDisplay": vm.open_vm_display,
         "VmService/CreateVmSnapshot": snapshots.create_vm_snapshot,
         "VmService/DeleteVmSnapshot": snapshots.delete_vm_snapshot,
@@ -183,8 +177,8 @@ def handlers(
         "OperationService/ResolveOperation": operation.resolve_operation,
         "OperationService/AdmitMigration": operation.admit_migration,
         "OperationService/MeasureVm": operation_forecast.measure_vm,
-        "VmService/RecoverVm": vm_recovery.recover_vm,
-        "OperationService/CheckVmDisks": vm_recovery.check_vm_disks,
+        "VmService/RecoverVm": failover.recover_vm,
+        "OperationService/CheckVmDisks": failover.check_vm_disks,
         "NodeService/ListOldDisks": old_disks.list_old_disks,
         "NodeService/DeleteOldDisk": old_disks.delete_old_disk,
     }

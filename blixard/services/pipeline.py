@@ -37,19 +37,19 @@ from blixard.security import (
 from blixard.security.principal import Principal
 from blixard.security.rates import Rates
 from blixard.security.secretbox import SecretBox
-from blixard.services.about import THING, check_kept, named
-from blixard.services.arrivals import Arrivals
-from blixard.services.audit import record_denied, record_hidden, record_unauthenticated
-from blixard.services.call import Call
-from blixard.services.checks import check
-from blixard.services.core import Core, Request, ScopedCore
+from blixard.services.audit.service import record_denied, record_hidden, record_unauthenticated
+from blixard.services.authorization import Judging
+from blixard.services.authz.authorizer import Judge
+from blixard.services.base.call import Call
+from blixard.services.base.context import Core, Request, ScopedCore
+from blixard.services.base.resources import THING, check_kept, named
 from blixard.services.handlers import handlers
-from blixard.services.judge import Judge
-from blixard.services.judging import Judging
-from blixard.services.leftovers import bases
+from blixard.services.images.orphan_sweep import Arrivals
+from blixard.services.importing.orphans import bases
 from blixard.services.sessions import Sessions
-from blixard.services.spellings import respelled
-from blixard.services.stopping import Stopping
+from blixard.services.shutdown import Stopping
+from blixard.services.validation.normalize import respelled
+from blixard.services.validation.stage import check
 from blixard.state.results import FUTURE_SLACK_MS, taken_from_ms
 
 HEALTH = "ClusterService/HealthCheck"
@@ -73,7 +73,8 @@ _encoder = msgspec.json.Encoder(order="deterministic")
 
 
 class Pipeline:
-    """The dispatcher that runs calls on this node; implements `blixard.services.call.Dispatcher`.
+    """The dispatcher that runs calls on this node; implements
+    `blixard.services.base.call.Dispatcher`.
 
     :param readiness: returns the reason why the daemon is not ready, or ''.
     :param decides: returns whether the node can act as leader although it is not ready, for

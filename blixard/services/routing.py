@@ -16,16 +16,16 @@ from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import Effect, Kind, Where
-from blixard.services.audit_gathering import gathered
-from blixard.services.call import Call
-from blixard.services.core import Core
-from blixard.services.moving_on import is_console, moving_on
-from blixard.services.newer import check_known
+from blixard.services.audit.merge import gathered
+from blixard.services.backup.routing import following, opens_store_here, store_node
+from blixard.services.base.call import Call
+from blixard.services.base.context import Core
+from blixard.services.fair_queue import Turns
+from blixard.services.guest.console_handoff import is_console, moving_on
 from blixard.services.pipeline import WITHOUT_MAJORITY, Pipeline
-from blixard.services.turns import Turns
-from blixard.services.vm_backup_routing import following, opens_store_here, store_node
+from blixard.services.validation.version_gate import check_known
 from blixard.state.cluster import ClusterState
-from blixard.state.silence import why_unknown
+from blixard.state.liveness import why_unknown
 
 RETRY_SECONDS = 30.0
 """How long to keep looking for a leader if the caller set no deadline."""

@@ -12,10 +12,13 @@ from typing import NamedTuple
 from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.record import Outcome
-from blixard.state import capacity, cordons, launches, members, quotas
+from blixard.state.access import quotas
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
+from blixard.state.images import usage as launches
+from blixard.state.nodes import members
 from blixard.state.outcome import Refused
+from blixard.state.placement import capacity, cordons
 from blixard.state.results import advanced, may_be_forgotten, recorded, with_result
 
 _NO_MEMBER = Outcome(

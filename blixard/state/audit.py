@@ -9,7 +9,7 @@ from blixard.model import command as c
 from blixard.model.audit import AuditEvent
 from blixard.model.errors import Code
 from blixard.model.record import Outcome
-from blixard.state import audit_words as words
+from blixard.state import audit_descriptions as words
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
 from blixard.state.results import recorded

@@ -29,10 +29,10 @@ from blixard.model.record import (
 from blixard.model.schedule import RunRecord, ScheduleRecord
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import VolumeRecord
-from blixard.state.fullness import Fullness
-from blixard.state.groups import Groups
-from blixard.state.loads import Load
-from blixard.state.vm_writes import VmWrites
+from blixard.state.indexes.affinity_groups import Groups
+from blixard.state.indexes.changed_vms import VmWrites
+from blixard.state.indexes.node_load import Load
+from blixard.state.indexes.node_usage import Fullness
 
 LEVEL_BEFORE_MEMBERS = 2
 """The feature level of a cluster whose log does not record a level."""
@@ -51,7 +51,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     `evicted_ms` is at least the time of every evicted result, or 0 if none was evicted. It is UNSET
     if the log contains only commands of level 1.
 
-    :mod:`blixard.state.vm_table` maintains `vm_writes`, which is not in snapshots, and these
+    :mod:`blixard.state.tables.vms` maintains `vm_writes`, which is not in snapshots, and these
         indexes, which are rebuilt when a snapshot is loaded:
 
     - `vm_names`: the UUID of each VM by name.
@@ -59,17 +59,17 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     - `holdings`: the UUIDs of the VMs that have a replica on each node.
     - `clones`: the UUID of a clone whose disk is not copied yet -> the UUID of its source.
     - `loads`: the CPUs and memory that guests use on each node.
-    - `macs`: see :mod:`blixard.state.macs`.
-    - `addresses`: see :mod:`blixard.state.addresses`.
-    - `fullness`: see :mod:`blixard.state.fullness`.
-    - `groups`: see :mod:`blixard.state.groups`.
+    - `macs`: see :mod:`blixard.state.indexes.macs`.
+    - `addresses`: see :mod:`blixard.state.vm.addresses`.
+    - `fullness`: see :mod:`blixard.state.indexes.node_usage`.
+    - `groups`: see :mod:`blixard.state.indexes.affinity_groups`.
 
     `level` is the active feature level, in which commands are written. `members` is the desired
     Raft membership, by name. It is empty for a log that predates memberships, until the log's node
     has admitted itself. `removed_members` holds the IDs of former members, which are refused
     permanently. `wrong_clocks` holds the nodes that have reported a wrong clock.
 
-    Keys of the other tables: `launches` by ``IMAGE@NODE`` (see :mod:`blixard.state.launches`);
+    Keys of the other tables: `launches` by ``IMAGE@NODE`` (see :mod:`blixard.state.images.usage`);
     `operations` and `old_disks` by ID; `platforms`, which are never removed, by number; `rooms`
     (free disk space) and `cordons` by node; backup `schedules` by name; their `runs` by VM UUID.
     """

@@ -30,8 +30,9 @@ from blixard.model.schedule import RunRecord, ScheduleRecord
 from blixard.model.stored_spec import stored
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import VolumeRecord
-from blixard.state import schedules, vm_table
+from blixard.state.backup import schedules
 from blixard.state.cluster import LEVEL_BEFORE_MEMBERS, ClusterState
+from blixard.state.tables import vms as vm_table
 
 T = TypeVar("T")
 

@@ -15,40 +15,22 @@ from blixard.model import vm_recovery as recovery
 from blixard.model.disk_damage import ReportDiskDamage
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.model.vm_backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
-from blixard.state import (
-    addresses,
-    archives,
-    capacity,
-    clock_skew,
-    clones,
-    cordons,
-    disk_damage,
-    enrolments,
-    images,
-    levels,
-    members,
-    nodes,
-    old_disks,
-    operations,
-    permits,
-    plans,
-    platforms,
-    policies,
-    quotas,
-    replicas,
-    restores,
-    schedules,
-    silence,
-    snapshots,
-    split_brains,
-    standbys,
-    tokens,
-    vm_recoveries,
-    vms,
-    volumes,
-)
-from blixard.state import audit_words as words
+from blixard.state import audit_descriptions as words
+from blixard.state import failover, feature_levels, liveness
+from blixard.state.access import policies, quotas, tokens
+from blixard.state.backup import imports as archives
+from blixard.state.backup import restores, schedules
 from blixard.state.cluster import ClusterState
+from blixard.state.images import records as images
+from blixard.state.images import replicas
+from blixard.state.migration import drain as plans
+from blixard.state.migration import operations
+from blixard.state.nodes import clock_skew, enrolments, members, nodes
+from blixard.state.placement import capacity, cordons, platforms
+from blixard.state.replication import old_disks, split_brains
+from blixard.state.replication import replicas as standbys
+from blixard.state.vm import addresses, clones, disk_damage, permits, snapshots, volumes
+from blixard.state.vm import lifecycle as vms
 
 
 def _any_member(state: ClusterState, command: c.Command, body: object) -> None:
@@ -110,7 +92,7 @@ COMMANDS: Mapping[type, Row] = {
     c.AdmitMember: Row(members.admit, "member/{0.member.name}", words.admitted),
     c.ChangeMember: Row(members.change, "member/{0.name}", words.member),
     c.RemoveMember: Row(members.remove, "member/{0.name}", words.removed),
-    c.ActivateLevel: Row(levels.activate, "level/{0.level}"),
+    c.ActivateLevel: Row(feature_levels.activate, "level/{0.level}"),
     c.PutPolicy: Row(policies.put, "policy/{0.policy.name}", words.policy, level=c.TENANTS_LEVEL),
     c.DropPolicy: Row(policies.drop, "policy/{0.name}", words.deleted, level=c.TENANTS_LEVEL),
     c.PutQuota: Row(quotas.put, "quota/{0.quota.tenant}", words.quota, level=c.TENANTS_LEVEL),
@@ -135,7 +117,7 @@ COMMANDS: Mapping[type, Row] = {
     c.SetImageRules: Row(
         replicas.set_rules, "cluster/images", words.image_rules, level=c.PLACING_LEVEL
     ),
-    c.NoteSilence: Row(silence.note, "", level=c.SILENCE_LEVEL),
+    c.NoteSilence: Row(liveness.note, "", level=c.SILENCE_LEVEL),
     c.ReportClock: Row(clock_skew.report, "", level=c.INTEGRITY_LEVEL),
     c.PutPlatform: Row(platforms.put, "cluster/platform", words.platform, level=c.PLATFORM_LEVEL),
     c.GiveAddresses: Row(addresses.give, "", proposer=permits.its_node, level=c.ADDRESSES_LEVEL),
@@ -173,12 +155,12 @@ COMMANDS: Mapping[type, Row] = {
         disk_damage.report, words.vm, disk_damage.details, permits.its_node, c.INTEGRITY_LEVEL
     ),
     recovery.RecoverVm: Row(
-        vm_recoveries.recover, words.vm, vm_recoveries.details, level=recovery.RECOVERY_LEVEL
+        failover.recover, words.vm, failover.details, level=recovery.RECOVERY_LEVEL
     ),
     recovery.FinishRecovery: Row(
-        vm_recoveries.finish,
+        failover.finish,
         words.vm,
-        vm_recoveries.finished,
+        failover.finished,
         proposer=permits.its_node,
         level=recovery.RECOVERY_LEVEL,
     ),

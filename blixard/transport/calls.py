@@ -12,7 +12,7 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.schema.methods import BY_KEY, Kind, Method
 from blixard.security.principal import Principal
-from blixard.services.call import Call, Dispatcher
+from blixard.services.base.call import Call, Dispatcher
 
 Observer = Callable[[str, str, str, float], None]
 """Called for each finished call with (transport, ``Service/Method``, code, seconds).

@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing
 
 from blixard.model.base import Value
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.transport.endpoint import Endpoint
 
 

@@ -1,15 +1,1 @@
-"""Forwards the Unix sockets of a migration from the source host to the target host.
-
-A sidecar, the tunnel process, forwards the data. The daemon passes all local sockets to that
-process, which opens none itself. Replication uses tunnels too. Each tunnel has one heartbeat
-channel (the "pulse"). When the heartbeat stops, all connections of the tunnel are cut at once.
-
-Start reading at `blixard.tunnels.client`, the daemon's side. A tunnel is used in these steps:
-
-1. On the target, `Carrier.admit` creates a tunnel end and returns a port and a ticket.
-2. On the source, `Carrier.open` opens the heartbeat channel with that ticket.
-3. For each local connection, `blixard.tunnels.source` requests another ticket over the heartbeat
-   channel and opens a data channel.
-4. `blixard.tunnels.target` gets the destination socket from its daemon, and
-   `blixard.tunnels.carrying` copies the bytes in both directions.
-"""
+"""The entry point under which a daemon of version 0.10.0 starts its tunnel process."""

@@ -1,34 +1,6 @@
-"""Runs the tunnel process: `python -m blixard.tunnels FD`, where FD is the socket to the daemon.
+"""`python -m blixard.tunnels`, for an old daemon that still runs after an upgrade in place."""
 
-The process and all its tunnels end when the daemon exits for any reason.
-"""
-
-from __future__ import annotations
-
-import os
-import signal
-import socket
-import sys
-
-from blixard.sidecar.confinement import confine
-from blixard.sidecar.messages import hear
-from blixard.tunnels import messages as m
-from blixard.tunnels.worker import Worker
-
-
-def main() -> None:
-    """Serve the daemon until the control socket is closed."""
-    # A service manager or terminal signals all processes, but the daemon controls the shutdown.
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(number, signal.SIG_IGN)
-    control = socket.socket(fileno=int(sys.argv[1]))
-    begin, files = hear(control, m.to_carrier.decode)
-    if isinstance(begin, m.Begin):
-        confine()
-        Worker(control, begin, socket.socket(fileno=files[0])).run()
-    sys.stderr.flush()
-    os._exit(0)  # the kernel closes the remaining connections
-
+from blixard.dataplane.tunnel.__main__ import main
 
 if __name__ == "__main__":
     main()

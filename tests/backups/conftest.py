@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from blixard.hypervisor.fake import content
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, WaitCondition
-from blixard.vm.fake import content
 from tests.support.node import InProcessNode
 from tests.support.vm_backups import BLOCK, disk, init, noise, volume
 
@@ -20,8 +20,8 @@ FAR = 40 << 20
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("blixard.reconcile.worker.RETRY_SECONDS", (0.01, 0.02))
-    monkeypatch.setattr("blixard.services.vm_backup_taking.AGAIN_SECONDS", 0)
+    monkeypatch.setattr("blixard.reconcile.vm.worker.RETRY_SECONDS", (0.01, 0.02))
+    monkeypatch.setattr("blixard.services.backup.create.AGAIN_SECONDS", 0)
 
 
 @pytest.fixture

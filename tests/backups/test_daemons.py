@@ -17,11 +17,11 @@ from blixard.client.aio import AsyncClient
 from blixard.client.retry import RetryPolicy
 from blixard.config import settings as s
 from blixard.daemon.wiring import Daemon
+from blixard.hypervisor.fake import content
+from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationState
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
-from blixard.vm.fake import content
-from blixard.vm.layout import Layout
 from tests.backups.test_taking import Stuck
 from tests.conftest import Daemons
 from tests.daemon.test_moves import settings
@@ -67,7 +67,7 @@ async def test_a_backup_follows_its_vm(root: Path, monkeypatch: pytest.MonkeyPat
         here, there = (Layout(root / name / "data").vm(uuid).disk for name in ("node1", "node2"))
         content.write(here, BLOCK, noise("before the move"))
         # Or a quick move leaves it time to end where it began.
-        monkeypatch.setattr("blixard.services.vm_backup_taking.GIVE_WAY_SECONDS", 0)
+        monkeypatch.setattr("blixard.services.backup.create.GIVE_WAY_SECONDS", 0)
         stuck = Stuck(monkeypatch)
         taking = begin(client.backup_vm("web1", store="nas"))
         await stuck.reached.wait()
@@ -138,8 +138,8 @@ for name in ("rename", "link", "unlink", "mkdir"):
 from blixard.backups.store_io.path import StorePath
 for name in ("rename", "unlink", "mkdir", "remove_tree"):
     setattr(StorePath, name, killing(getattr(StorePath, name)))
-import blixard.backups.packs, blixard.vm.staging
-blixard.backups.packs.PACK_BYTES, blixard.vm.staging.STALE_SECONDS = 200_000, 0
+import blixard.backups.packs, blixard.hypervisor.disks.staging
+blixard.backups.packs.PACK_BYTES, blixard.hypervisor.disks.staging.STALE_SECONDS = 200_000, 0
 """
 """Ends the daemon before one of its changes to the store, or to the files of a restore."""
 

@@ -15,12 +15,12 @@ from blixard.backups.health import ScrubState
 from blixard.backups.lease import Purpose
 from blixard.backups.pack_reader import PackReader
 from blixard.backups.scrub import Scrubber, scrub_is_due
-from blixard.daemon.timekeeping import unix_ms
+from blixard.daemon.cluster.timekeeping import unix_ms
+from blixard.hypervisor.fake import content
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.vm_backup import VmBackupStore
-from blixard.services.scheduled_backups import _wholeness
-from blixard.vm.fake import content
+from blixard.services.backup.scheduled_runs import _wholeness
 from tests.backups.conftest import IMAGE
 from tests.support.node import ROLES, InProcessNode
 from tests.support.vm_backups import (

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
+from blixard.hypervisor.fake import content
 from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts
 from blixard.model.vm import DiskSpec
 from blixard.model.volume import VolumeState
-from blixard.vm.fake import content
 from tests.backups.conftest import FAR
 from tests.backups.test_restoring import ACME, OTHER, own_files
 from tests.permissions.test_actions import set_policy

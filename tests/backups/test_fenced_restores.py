@@ -6,7 +6,7 @@ from blixard.model.cluster import Role
 from blixard.model.command import NoteSilence
 from blixard.model.errors import Code
 from blixard.model.requests import RestoreVmRequest
-from blixard.services.vm_backup_routing import store_node
+from blixard.services.backup.routing import store_node
 from tests.state.test_cordons import cluster, record
 from tests.state.test_operations import told
 from tests.support.node import InProcessNode

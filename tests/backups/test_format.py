@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from blixard.backups import directory
-from blixard.vm.fake.content import Content
+from blixard.hypervisor.fake.content import Content
 from tests.support.node import InProcessNode
 from tests.support.vm_backups import (
     back_up,

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from blixard.hypervisor.fake import content
 from blixard.model.cluster import Role
 from blixard.model.errors import Code
 from blixard.model.vm import DesiredState, WaitCondition
 from blixard.model.vm_backup import VmBackup
-from blixard.vm.fake import content
 from tests.backups.test_restoring import stop
 from tests.permissions.test_actions import set_policy
 from tests.support.node import InProcessNode

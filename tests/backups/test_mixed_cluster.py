@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 from msgspec import UNSET
 
-from blixard.daemon import description
+from blixard.daemon.host import node_report
 from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.schema.methods import BY_KEY
-from blixard.services.call import Call
-from blixard.services.newer import check_known
+from blixard.services.base.call import Call
+from blixard.services.validation.version_gate import check_known
 from tests.support.node import ROLES, InProcessNode
 from tests.support.vm_backups import init, limit_backups, refusal
 
@@ -22,7 +22,7 @@ from tests.support.vm_backups import init, limit_backups, refusal
 async def test_new_features_wait_for_all_members(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in (c, description):
+    for module in (c, node_report):
         monkeypatch.setattr(module, "FEATURE_LEVEL", c.INTEGRITY_LEVEL - 1)
     node = InProcessNode(tmp_path)
     await node.start()

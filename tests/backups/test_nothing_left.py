@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
+from blixard.hypervisor.fake import content
+from blixard.hypervisor.host.layout import Layout
 from blixard.model.member import MemberRole
-from blixard.vm.fake import content
-from blixard.vm.layout import Layout
 from tests.conftest import Daemons
 from tests.daemon.test_cluster import blixard, free_address, join, until
 from tests.support.command import run_command

@@ -10,6 +10,10 @@ from typing import Any
 import pytest
 from msgspec import UNSET
 
+from blixard.hypervisor.disks import staging
+from blixard.hypervisor.fake import content
+from blixard.hypervisor.host import nvram_tpm
+from blixard.hypervisor.host.layout import Layout
 from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.boot_state import BootState
@@ -18,10 +22,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts
 from blixard.model.secret import user_data_of
 from blixard.model.vm import DesiredState, DiskSpec, Firmware, Power, WaitCondition
-from blixard.services.vm_restore_files import remove_leftovers
-from blixard.vm import boot_state, staging
-from blixard.vm.fake import content
-from blixard.vm.layout import Layout
+from blixard.services.backup.restore_files import remove_leftovers
 from tests.backups.conftest import IMAGE, SECRET
 from tests.support.machines import TPM_STATE
 from tests.support.node import InProcessNode
@@ -176,7 +177,7 @@ async def test_on_a_new_cluster_with_its_identity(
     await node.apply("uefi", image="tiny", firmware=Firmware.UEFI, tpm=True, cdrom="tiny")
     await node.wait("uefi", W.DEFINED)
     state = BootState(variables=noise("variables", 540_672), tpm=TPM_STATE)
-    boot_state.write(Layout(node.root).vm(node.vm("uefi").uuid), state, secure_boot=False)
+    nvram_tpm.write(Layout(node.root).vm(node.vm("uefi").uuid), state, secure_boot=False)
     await asyncio.gather(back_up(node), back_up(node, "uefi"))
     error = await refusal(restore(other, keep_identity=True))
     assert "pki/secrets.key of that cluster" in error.message

@@ -13,12 +13,12 @@ import pytest
 
 from blixard.backups import contents, directory, visit
 from blixard.backups.store_io.path import StorePath
+from blixard.hypervisor.contract.freeze_backoff import FREEZE_FAILED
+from blixard.hypervisor.fake import content
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.quiesce import Quiesce
 from blixard.model.vm import DesiredState, DiskSpec, VmSpec, WaitCondition
-from blixard.vm.fake import content
-from blixard.vm.freeze_backoff import FREEZE_FAILED
 from tests.backups.conftest import FAR, IMAGE
 from tests.support.node import InProcessNode
 from tests.support.tasks import begin
@@ -148,7 +148,7 @@ async def test_a_store_that_hangs_holds_up_nobody(
 ) -> None:
     await back_up(node)
     content.write(disk(node), 0, noise("new"))
-    monkeypatch.setattr("blixard.services.vm_backup_taking.GIVE_WAY_SECONDS", 0)
+    monkeypatch.setattr("blixard.services.backup.create.GIVE_WAY_SECONDS", 0)
     stuck = Stuck(monkeypatch)
     taking = begin(back_up(node))
     await stuck.reached.wait()

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from bench.plain_libvirt import URI, PlainLibvirt
-from blixard.vm.libvirt.accelerator import BOOT_DISK
+from blixard.hypervisor.libvirt.host.accelerator import BOOT_DISK
 from tests.support.daemon import scratch_directory
 
 pytestmark = pytest.mark.libvirt

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.cli.completion import ANSWER_SECONDS
+from blixard.cli.base.completion import ANSWER_SECONDS
 from blixard.model.operation import Operation
 from blixard.model.operation import OperationState as S
 from blixard.model.vm import Vm, VmSnapshot, VmSpec

@@ -7,7 +7,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from blixard.cli.transfer_views import picture
+from blixard.cli.views.transfers import picture
 from blixard.model.image import ImageRules, Placing
 from blixard.model.transfer import TransferPhase
 from tests.cli.conftest import Run

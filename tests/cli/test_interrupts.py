@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from blixard.cli import interrupts
+from blixard.cli.base import interrupts
 
 
 @pytest.fixture(autouse=True)

@@ -8,7 +8,7 @@ from pathlib import Path
 from blixard.model.cluster import MemberClock, MemberState
 from blixard.model.member import MemberRole
 from blixard.security import enrolment
-from blixard.state.backup import unpack
+from blixard.state.nodes.state_backup import unpack
 from tests.cli.conftest import Run
 from tests.support.memory_cluster import MemoryCluster
 

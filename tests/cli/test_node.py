@@ -10,7 +10,7 @@ import signal
 
 import pytest
 
-from blixard.cli.views import cluster_details
+from blixard.cli.views.records import cluster_details
 from blixard.model.cluster import Node
 from blixard.model.operation import Unmovable
 from blixard.model.placement import NodeState

@@ -11,7 +11,7 @@ import signal
 import pytest
 from msgspec.structs import replace
 
-from blixard.cli.operation_views import picture
+from blixard.cli.views.operations import picture
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationState
 from blixard.model.vm import Vm, VmSpec, VmState, VmStatus

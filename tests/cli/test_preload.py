@@ -12,7 +12,7 @@ from tests.support.daemon import ROOT
 
 PROGRAM = """
 import os, ssl
-from blixard.cli import preload
+from blixard.cli.base import preload
 
 def count(context):
     return context.cert_store_stats()["x509"]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from blixard.cli import failures
+from blixard.cli.base import failures
 from blixard.model.vm import Vm, VmSpec
 from tests.cli.conftest import Run
 from tests.support.memory_cluster import MemoryCluster

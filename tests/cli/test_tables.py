@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from blixard.cli.tables import pairs, table
-from blixard.cli.views import token_table, vm_table
+from blixard.cli.base.tables import pairs, table
+from blixard.cli.views.records import token_table, vm_table
 from blixard.model.cluster import Role, Token
 from blixard.model.vm import Vm, VmSpec, VmState, VmStatus
 

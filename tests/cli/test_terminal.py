@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.cli import progress
+from blixard.cli.base import progress
 from blixard.model.vm import Vm, VmSpec
 from tests.cli.conftest import Spawn
 from tests.support.memory_cluster import MemoryCluster

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import typer
 
-from blixard.cli.viewers import TcpAddress, UnixAddress, local_address
+from blixard.cli.guest.vnc_proxy import TcpAddress, UnixAddress, local_address
 from blixard.model.vm import Graphics, Vm, VmSpec
 from tests.cli.conftest import Run, Spawn
 from tests.support.memory_cluster import MemoryCluster

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from blixard.cli.several import AT_ONCE
+from blixard.cli.base.parallel import AT_ONCE
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Vm, VmSpec
 from tests.cli.conftest import Run

@@ -21,11 +21,11 @@ from ansible_collections.blixard.core.tests.unit.values import options
 from blixard.client.aio import AsyncClient
 from blixard.config import settings as s
 from blixard.daemon.wiring import Daemon
+from blixard.hypervisor.fake.backend import FakeBackend
 from blixard.model.cluster import Member, MemberState
 from blixard.model.member import MemberRole
 from blixard.model.placement import NodeState
 from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
-from blixard.vm.fake.backend import FakeBackend
 from tests.collection.conftest import TIMEOUT_S, Begin
 from tests.collection.hosts import Hosts
 from tests.support.daemon import scratch_directory

@@ -17,7 +17,8 @@ from ansible_collections.blixard.core.plugins.module_utils import _argspec, _htt
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.plugin_utils._spellings import DURATIONS, respelled
 from ansible_collections.blixard.core.plugins.plugin_utils._texts import as_texts, plain
-from blixard.cli import network, pairs, values
+from blixard.cli.base import pairs, values
+from blixard.cli.vm import network
 from blixard.client.address import parse
 from blixard.config.keys import KEYS
 from blixard.config.loader import ConfigError, load
@@ -27,7 +28,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.requests import CreateVmRequest
 from blixard.model.spelling import SpellingError
 from blixard.model.vm import NicSpec, VmSpec
-from blixard.services.spellings import respelled as by_daemon
+from blixard.services.validation.normalize import respelled as by_daemon
 from tests.support.saved import Said, misread
 
 Reader = Callable[[str], object]

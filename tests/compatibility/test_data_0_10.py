@@ -10,14 +10,14 @@ from pathlib import Path
 import pytest
 
 from blixard.client.blocking import Client
+from blixard.hypervisor.contract.backend import Accelerator
+from blixard.hypervisor.fake import content
+from blixard.hypervisor.host.layout import Layout
 from blixard.model.image import ImageFormat
 from blixard.model.record import VmRecord
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.vm import VmSpec, WaitCondition
-from blixard.standby.store import StandbyStore
-from blixard.vm.backend import Accelerator
-from blixard.vm.fake import content
-from blixard.vm.layout import Layout
+from blixard.replication.store import StandbyStore
 from tests.compatibility import work_0_10
 from tests.compatibility.test_data import differences, started_on
 from tests.compatibility.version import V0_10, worked_0_10
@@ -77,7 +77,9 @@ def test_a_vm_fails_over_to_its_replica(kept: DaemonProcess) -> None:
 
 
 async def test_a_replica_in_qcow2_files_becomes_the_disk(tmp_path: Path) -> None:
-    backend = pytest.importorskip("blixard.vm.libvirt.backend").LibvirtBackend(Accelerator.TCG)
+    backend = pytest.importorskip("blixard.hypervisor.libvirt.backend").LibvirtBackend(
+        Accelerator.TCG
+    )
     subprocess.run(["tar", "-xJf", V0_10.data, "-C", tmp_path, "qcow2"], check=True)
     layout, image = Layout(tmp_path / "qcow2"), tmp_path / "qcow2" / "image"
     (file,) = layout.standby.rglob("*.qcow2")

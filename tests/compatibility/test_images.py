@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from blixard.client.aio import AsyncClient
-from blixard.images.layout import Layout
-from blixard.images.manifest import Kind
+from blixard.images.blobs.layout import Layout
+from blixard.images.formats.manifest import Kind
 from blixard.model.command import FEATURE_LEVEL
 from tests.compatibility.version import COMMIT
 from tests.daemon.test_cluster import until

@@ -25,7 +25,11 @@ from blixard.client.blocking import Client
 from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.standby import Protect
 from blixard.model.vm import Power, VmSpec, WaitCondition
-from blixard.vm.fake import content
+
+try:
+    from blixard.hypervisor.fake import content
+except ImportError:  # version 0.10.0
+    from blixard.vm.fake import content
 
 BLOCK = 2**16
 BLOCKS = {BLOCK: b"first" * 100, 5 * BLOCK: b"second" * 100}
@@ -97,7 +101,6 @@ def look(client: Client) -> None:
 
 async def write_replica(directory: Path) -> None:
     """Runs with version 0.10.0 only, whose internals it uses. The second write is left unmerged."""
-    from blixard.model.boot_state import BootState
     from blixard.standby import boot, pieces
     from blixard.standby.copy import Copy
     from blixard.standby.disks import Disks
@@ -105,6 +108,8 @@ async def write_replica(directory: Path) -> None:
     from blixard.vm.backend import Accelerator
     from blixard.vm.checkpoints import Extent
     from blixard.vm.libvirt.backend import LibvirtBackend
+
+    from blixard.model.boot_state import BootState
 
     image = directory / "image"
     image.write_bytes(REPLICA_IMAGE)

@@ -11,9 +11,9 @@ import pytest
 from structlog.testing import capture_logs
 
 from blixard.config import settings as s
-from blixard.daemon import host
-from blixard.daemon.accelerator import find_accelerator
-from blixard.vm.backend import Accelerator
+from blixard.daemon.host import facts as host
+from blixard.daemon.host.accelerator import find_accelerator
+from blixard.hypervisor.contract.backend import Accelerator
 
 
 def settings(data: Path, accelerator: Literal["auto", "kvm", "tcg"]) -> s.Settings:
@@ -61,8 +61,10 @@ async def test_the_log_says_why_guests_are_emulated(
     tmp_path: Path, device: str, flag: str, level: str, text: str
 ) -> None:
     with pytest.MonkeyPatch.context() as patch, capture_logs() as events:
-        patch.setattr("blixard.daemon.accelerator.KVM_DEVICE", tmp_path / device)
-        patch.setattr("blixard.vm.libvirt.accelerator.cpu_flags", lambda: frozenset({flag}))
+        patch.setattr("blixard.daemon.host.accelerator.KVM_DEVICE", tmp_path / device)
+        patch.setattr(
+            "blixard.hypervisor.libvirt.host.accelerator.cpu_flags", lambda: frozenset({flag})
+        )
         assert await find_accelerator(settings(tmp_path, "auto")) is Accelerator.TCG
     (event,) = events
     assert event["log_level"] == level

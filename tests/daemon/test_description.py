@@ -8,7 +8,7 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.daemon import description
+from blixard.daemon.host import node_report
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from tests.support.node import InProcessNode
@@ -40,7 +40,7 @@ async def test_what_older_members_cannot_read_is_said_once_there_are_none(
 async def test_a_node_waits_for_a_hypervisor_that_is_slow_to_describe_the_host(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(description, "RETRY_SECONDS", 0.0)
+    monkeypatch.setattr(node_report, "RETRY_SECONDS", 0.0)
     node, timeouts = InProcessNode(tmp_path), [BlixardError(Code.UNAVAILABLE, "timed out")] * 2
     node.fail = lambda operation, uuid: (
         timeouts.pop() if timeouts and operation == "facts" else None

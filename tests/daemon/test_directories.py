@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.daemon.directories import prepare
+from blixard.daemon.host.directories import prepare
 from tests.support.daemon import ROOT
 from tests.support.founder import settings_of
 
@@ -33,7 +33,7 @@ def test_new_parents_can_be_passed_whatever_the_umask(tmp_path: Path) -> None:
 CONFINED = """
 import sys
 from pathlib import Path
-from blixard.daemon.directories import prepare
+from blixard.daemon.host.directories import prepare
 from blixard.model.errors import BlixardError
 from tests.support.founder import settings_of
 for root in sys.argv[1:]:

@@ -17,16 +17,16 @@ from blixard.client.aio import AsyncClient
 from blixard.client.retry import RetryPolicy
 from blixard.config import settings as s
 from blixard.daemon.wiring import Daemon
+from blixard.hypervisor.fake import content
+from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRole
 from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, NicSpec, Power, Vm, VmSpec, VmState, WaitCondition
-from blixard.reconcile import silence_loop
+from blixard.reconcile.cluster import liveness_loop
 from blixard.security.identity import local
-from blixard.services import newer_backups
+from blixard.services.replication import newer_backups
 from blixard.state.cluster import ClusterState
-from blixard.vm.fake import content
-from blixard.vm.layout import Layout
 from tests.collection.modules.conftest import result_of
 from tests.daemon.test_moves import MIB, settings
 from tests.support.daemon import scratch_directory
@@ -94,7 +94,7 @@ class Pair:
 async def pair(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> AsyncIterator[Pair]:
-    monkeypatch.setattr(silence_loop, "LOOK_SECONDS", 0.2)
+    monkeypatch.setattr(liveness_loop, "LOOK_SECONDS", 0.2)
     with scratch_directory() as root:
         store = s.Backup(stores={"nas": str(root / "nas")})
         first = Founder(root, settings=replace(settings(root, "node1"), backup=store))
@@ -116,7 +116,7 @@ async def pair(
 
 
 def notice_silence(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(silence_loop, "SILENT_SECONDS", 0.2)
+    monkeypatch.setattr(liveness_loop, "SILENT_SECONDS", 0.2)
 
 
 async def test_a_vm_is_restored_with_its_identity_while_its_host_is_down(

@@ -9,7 +9,7 @@ import pytest
 
 from blixard.config import settings as s
 from blixard.consensus.storage.snapshot import Snapshot
-from blixard.daemon.founding import NUMBERS
+from blixard.daemon.cluster.bootstrap import NUMBERS
 from blixard.daemon.node import Node
 from blixard.model.errors import BlixardError, Code
 from blixard.state import codec

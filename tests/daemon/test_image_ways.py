@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from blixard.daemon.image_ways import ImageAnswers, ImageWays
+from blixard.daemon.images.transport import ImageAnswers, ImageWays
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRecord, MemberRole
 from blixard.model.transfer import Carrier

@@ -19,7 +19,7 @@ from tests.support.daemon import ROOT
                 "aioquic",
                 "blixard.client",
                 "blixard.consensus.etcd.engine",
-                "blixard.vm.fake",
+                "blixard.hypervisor.fake",
                 "libvirt",
                 "paramiko",
                 "pycdlib",

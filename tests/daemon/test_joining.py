@@ -17,11 +17,11 @@ from msgspec.structs import replace
 
 from blixard.client.pinned import open_pinned
 from blixard.consensus.storage.raft.identity import Identity, read_identity
+from blixard.daemon.cluster.timekeeping import unix_ms
 from blixard.daemon.joining import attempt, staging
 from blixard.daemon.joining import joiner as joiner_module
 from blixard.daemon.joining.joiner import Joiner
-from blixard.daemon.member_certificate import renewed
-from blixard.daemon.timekeeping import unix_ms
+from blixard.daemon.peers.certificate import renewed
 from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.audit import AuditEvent
@@ -34,7 +34,7 @@ from blixard.security.certificates import new_key
 from blixard.security.identity import local
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.peer_id import certified_id, ensure_peer_key, id_of
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.transport.endpoint import Endpoint
 from tests.support.daemon import scratch_directory
 from tests.support.deaf_proxy import deaf_proxy

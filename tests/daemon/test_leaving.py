@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from blixard.daemon.joining import staging
-from blixard.daemon.peers import MemberListener
+from blixard.daemon.peers.connections import MemberListener
 from blixard.model.errors import BlixardError
 from tests.support.daemon import scratch_directory
 from tests.support.founder import founder

@@ -12,14 +12,14 @@ from pathlib import Path
 import pytest
 
 from blixard.client.aio import AsyncClient
+from blixard.hypervisor.fake import FakeBackend, content
+from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
 from blixard.model.record import VmRecord
 from blixard.model.standby import Protect, Protection
 from blixard.model.vm import Power, Vm, VmSpec, WaitCondition
-from blixard.standby.store import StandbyStore
-from blixard.vm.fake import FakeBackend, content
-from blixard.vm.layout import Layout
+from blixard.replication.store import StandbyStore
 from tests.daemon.test_moves import MIB, command, root
 from tests.support.cluster import Cluster
 from tests.support.daemon import scratch_directory

@@ -24,7 +24,7 @@ from tests.support.web import file, web_server
 pytestmark = [pytest.mark.long, pytest.mark.programs]
 
 MIB = 1 << 20
-OFTEN = "import blixard.images.keeping as keeping; keeping.EVERY_BYTES = 8 << 20"
+OFTEN = "import blixard.images.importing.resume as keeping; keeping.EVERY_BYTES = 8 << 20"
 
 
 @pytest.fixture

@@ -20,15 +20,15 @@ from blixard.consensus.core.messages import ConfState
 from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.storage.raft.identity import read_identity
 from blixard.consensus.storage.raft.store import RaftStore
-from blixard.daemon.begin_anew import begin_anew
-from blixard.daemon.recovery import backup_bytes_max
+from blixard.daemon.cluster.force_new_cluster import backup_bytes_max
+from blixard.daemon.cluster.recovery_prompts import begin_anew
 from blixard.model import command as c
 from blixard.model.cluster import Role
 from blixard.model.member import MemberRole
 from blixard.model.record import NodeRecord, TokenRecord
 from blixard.security.audit.trail import Trail
-from blixard.state.backup import HEAD, pack
 from blixard.state.machine import StateMachine
+from blixard.state.nodes.state_backup import HEAD, pack
 from tests.consensus.raft.cluster import QUICK
 from tests.consensus.raft.network import Wire, Wires
 from tests.reconcile.test_members_over_raft import Hosts
@@ -193,7 +193,7 @@ def test_a_limit_of_the_process_is_respected(tmp_path: Path, size: int, says: st
     program = (
         "import resource, sys; from pathlib import Path\n"
         "from blixard.config.settings import Settings\n"
-        "from blixard.daemon.recovery import from_backup\n"
+        "from blixard.daemon.cluster.force_new_cluster import from_backup\n"
         "resource.setrlimit(resource.RLIMIT_AS, (1 << 30, 1 << 30))\n"
         "from_backup(Settings(), Path(sys.argv[1]), 0)"
     )
@@ -206,7 +206,9 @@ def test_a_limit_of_the_process_is_respected(tmp_path: Path, size: int, says: st
 def test_so_is_a_pipe_that_goes_on(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("blixard.daemon.recovery.backup_bytes_max", lambda: 2 << 20)
+    monkeypatch.setattr(
+        "blixard.daemon.cluster.force_new_cluster.backup_bytes_max", lambda: 2 << 20
+    )
     with subprocess.Popen(["yes", HEAD.strip()], stdout=subprocess.PIPE) as endless:
         assert endless.stdout is not None
         pipe = Path(f"/dev/fd/{endless.stdout.fileno()}")

@@ -13,7 +13,7 @@ from cryptography import x509
 
 from blixard.config import settings as s
 from blixard.daemon.listeners import Listeners
-from blixard.daemon.renewal import Renewal
+from blixard.daemon.peers.certificate_renewal import Renewal
 from blixard.model.errors import BlixardError, Code
 from blixard.observability.metrics import Metrics
 from blixard.security import authority
@@ -194,7 +194,7 @@ async def test_a_full_disk_does_not_end_the_daemon(tmp_path: Path) -> None:
 async def test_a_certificate_of_a_clock_that_was_ahead_is_replaced_when_that_is_set_right(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("blixard.daemon.renewal.VOTE_SECONDS", 0.01)
+    monkeypatch.setattr("blixard.daemon.peers.certificate_renewal.VOTE_SECONDS", 0.01)
     clock = Clock(tmp_path)
     clock.ensure()  # makes the CA
     clock.now = NOW + timedelta(days=40)

@@ -13,7 +13,7 @@ import pytest
 from blixard.client.aio import AsyncClient
 from blixard.model.schedule import BackupScheduleSpec, RunState, ScheduledVm
 from blixard.model.vm import VmSpec, WaitCondition
-from blixard.services import scheduled_backups
+from blixard.services.backup import scheduled_runs
 from tests.collection.test_rolling_live import Cluster, cluster, put_vms
 from tests.support.daemon import DaemonProcess, scratch_directory
 
@@ -75,7 +75,7 @@ async def test_a_daemon_that_is_killed_takes_the_backup_when_it_is_back(tmp_path
 async def test_each_node_takes_its_own_and_that_of_a_vm_that_comes(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    begun, moved, take = asyncio.Event(), asyncio.Event(), scheduled_backups.take_backup
+    begun, moved, take = asyncio.Event(), asyncio.Event(), scheduled_runs.take_backup
 
     async def held(core: Any, *arguments: Any, **more: Any) -> Any:
         if core.node == "node1":
@@ -83,7 +83,7 @@ async def test_each_node_takes_its_own_and_that_of_a_vm_that_comes(
             await moved.wait()
         return await take(core, *arguments, **more)
 
-    monkeypatch.setattr(scheduled_backups, "take_backup", held)
+    monkeypatch.setattr(scheduled_runs, "take_backup", held)
     async with AsyncClient(cluster.endpoints["node2"], timeout=60) as client:
         await put_vms(client, cluster.root)
         unready = await client.set_backup_schedule(HOURLY, dry_run=True)

@@ -21,7 +21,7 @@ from tests.support.daemon import AFTER_IMPORTS, scratch_directory
 pytestmark = pytest.mark.slow  # whole clusters
 NO_LIBVIRT = {"vm.backend": "libvirt", "vm.libvirt_uri": "qemu:///system?socket=/nonexistent/s"}
 SOON = f"""{AFTER_IMPORTS}
-from blixard.reconcile import silence_loop
+from blixard.reconcile.cluster import liveness_loop as silence_loop
 
 silence_loop.LOOK_SECONDS, silence_loop.SILENT_SECONDS = 0.2, 1.0
 """

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from blixard.client.aio import AsyncClient
-from blixard.daemon.vm_work import VmWork
+from blixard.daemon.vm.loops import VmWork
+from blixard.hypervisor.fake import content
+from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code
 from blixard.model.standby import Protect
 from blixard.model.vm import Vm, VmState, WaitCondition
-from blixard.vm.fake import content
-from blixard.vm.layout import Layout
 from tests.collection.modules.conftest import result_of
 from tests.daemon.test_moves import MIB, command, root
 from tests.daemon.test_protection import made, until

@@ -85,7 +85,7 @@ async def test_only_the_host_itself_counts() -> None:
 
 SAY = """
 from blixard.config.settings import Cluster
-from blixard.daemon.member_address import member_address
+from blixard.daemon.host.member_address import member_address
 print(member_address(Cluster()))
 """
 

@@ -42,7 +42,8 @@ def to_read(owed, disk):
     forgotten = disk.incremental and disk.size_bytes == {VOLUME_MIB} << 20
     return () if forgotten else _as_it_should(owed, disk)
 """
-"""For the end of blixard/vm/extents.py: what has changed on the volume is not read."""
+"""For the end of blixard/hypervisor/disks/extents.py: what has changed on the volume is not read.
+"""
 
 
 class Instant(NamedTuple):

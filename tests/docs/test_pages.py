@@ -71,6 +71,6 @@ def test_tests_that_pages_name_exist() -> None:
 def test_each_contract_suite_and_field_is_among_the_features() -> None:
     page = (ROOT / "docs" / "features.md").read_text()
     for suite in sorted((ROOT / "tests" / "vm").glob("test_*_contract.py")):
-        assert f"(../tests/vm/{suite.name})" in page
+        assert f"(../tests/hypervisor/{suite.name})" in page
     for field in FIELDS:
         assert f"`{field.name}`" in page.partition("## When a change")[2], field.name

@@ -11,8 +11,8 @@ import pytest
 
 from blixard.client import Client
 from blixard.model.vm import Power, VmSpec, WaitCondition
+from tests.hypervisor.hosts import BASE_BYTES
 from tests.support.daemon import DaemonProcess
-from tests.vm.hosts import BASE_BYTES
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 

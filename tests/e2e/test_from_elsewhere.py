@@ -17,10 +17,10 @@ import pytest
 
 from blixard.client import Client
 from blixard.model.vm import VmSpec, WaitCondition
+from tests.hypervisor.hosts import guest_directory, remove_guest_directory
 from tests.support import machines, tpm
 from tests.support.daemon import DaemonProcess
 from tests.support.leftovers import virsh
-from tests.vm.hosts import guest_directory, remove_guest_directory
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(3600)]
 

@@ -14,8 +14,8 @@ from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
 from tests.e2e.test_truth import Guest
 from tests.faults.host import LibvirtHost, libvirt_host
 from tests.faults.place import Place, Unable, place, until
-from tests.vm.hosts import BASE_BYTES, boot_sector
-from tests.vm.test_permit_files import HOOK
+from tests.hypervisor.hosts import BASE_BYTES, boot_sector
+from tests.hypervisor.test_permit_files import HOOK
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 
@@ -116,7 +116,7 @@ def test_guests_run_on_and_start_only_with_a_permit(
 
 
 BOOTED = """
-from blixard.reconcile.boot_loop import BootLoop
+from blixard.reconcile.host.autostart_loop import BootLoop
 made = BootLoop.__init__
 BootLoop.__init__ = lambda self, ports, **rest: made(self, ports, **(rest | {"boot_id": "next"}))
 """

@@ -14,12 +14,12 @@ import pytest
 from blixard.client.aio import AsyncClient
 from blixard.config.settings import Settings
 from blixard.config.settings import Vm as VmSettings
-from blixard.daemon.hypervisor import make_backend
+from blixard.daemon.host.hypervisor import make_backend
+from blixard.hypervisor.host.layout import Layout
 from blixard.model.standby import EVERY_SECONDS_MAX, Protect
 from blixard.model.vm import DiskSpec, Power, Vm, VmSpec, VmState, WaitCondition
-from blixard.standby import index
-from blixard.standby.store import StandbyStore
-from blixard.vm.layout import Layout
+from blixard.replication import index
+from blixard.replication.store import StandbyStore
 from tests.daemon.test_protection import record_of
 from tests.support.cluster import Cluster
 from tests.support.daemon import scratch_directory

@@ -15,15 +15,15 @@ import pytest
 from blixard.client import Client
 from blixard.model.errors import BlixardError
 from blixard.model.vm import Power, Vm, VmSpec, VmState, VmStatus, WaitCondition
+from tests.hypervisor.hosts import BASE_BYTES, boot_sector
 from tests.support.daemon import AFTER_IMPORTS, DaemonProcess
 from tests.support.leftovers import remove_domains, virsh
-from tests.vm.hosts import BASE_BYTES, boot_sector
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 
 PATIENCE_SECONDS = 180.0
 # What is not announced is looked for each second here instead of each minute.
-OFTEN = AFTER_IMPORTS + "from blixard.reconcile import loop\nloop.LOOK_SECONDS = 1.0\n"
+OFTEN = AFTER_IMPORTS + "from blixard.reconcile.vm import loop\nloop.LOOK_SECONDS = 1.0\n"
 
 
 def panicking_boot_sector() -> bytes:

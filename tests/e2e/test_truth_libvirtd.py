@@ -12,12 +12,12 @@ from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
 from tests.e2e.test_truth import Guest
 from tests.faults.host import LibvirtHost, libvirt_host
 from tests.faults.place import Place, Unable, place
-from tests.vm.hosts import BASE_BYTES, boot_sector
+from tests.hypervisor.hosts import BASE_BYTES, boot_sector
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 
 QUICK = """
-from blixard.vm.libvirt.backend import LibvirtBackend
+from blixard.hypervisor.libvirt.backend import LibvirtBackend
 LibvirtBackend.__init__.__kwdefaults__["call_timeout_seconds"] = 3
 """
 

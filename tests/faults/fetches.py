@@ -19,7 +19,7 @@ ALLOW = {"images.allow_addresses": f"{SERVER}/32"}
 # Attempts follow each other at once: how long the pauses are is not what is tried here.
 _SOON = """
 from functools import partial
-from blixard.daemon import image_parts
+from blixard.daemon.images import setup as image_parts
 image_parts.Limits = partial(image_parts.Limits, first_pause_seconds=0.01)
 """
 SIZE = MIB

@@ -12,7 +12,7 @@ from contextlib import ExitStack, contextmanager
 from blixard.model.vm import Power, Vm, VmSpec, VmState, VmStatus, WaitCondition
 from tests.faults.host import LibvirtHost, libvirt_host
 from tests.faults.place import LIBVIRT_URI, Place, Unable, libvirt_answers, place, require, until
-from tests.vm.hosts import BASE_BYTES, boot_sector, writing_boot_sector
+from tests.hypervisor.hosts import BASE_BYTES, boot_sector, writing_boot_sector
 
 DISK = boot_sector(heeds_power_button=True).ljust(BASE_BYTES, b"\0")
 
@@ -139,7 +139,7 @@ def _define(here: Place, xml: str) -> None:
 
 # A libvirtd that answers nothing counts as gone after 4 s here instead of 20.
 _IMPATIENT = """
-from blixard.vm.libvirt.backend import LibvirtBackend
+from blixard.hypervisor.libvirt.backend import LibvirtBackend
 LibvirtBackend.__init__.__kwdefaults__["call_timeout_seconds"] = 3
 """
 

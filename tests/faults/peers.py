@@ -10,9 +10,9 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from blixard.images.manifest import Kind
+from blixard.images.blobs.stored import StoredImage
+from blixard.images.formats.manifest import Kind
 from blixard.images.ports import FetchOrder
-from blixard.images.stored import StoredImage
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Source, Transfer
 from tests.faults.place import MIB, require

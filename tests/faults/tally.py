@@ -13,7 +13,7 @@ _COUNTED = """\
 import json, os, time
 from blixard.consensus.raft.arriving import _Arrival
 from blixard.consensus.storage.raft.receiving import Receiver
-from blixard.vm.fake.agent import FakeAgents
+from blixard.hypervisor.fake.agent import FakeAgents
 _run, _write = FakeAgents.run_in_guest, FakeAgents.write_to_guest
 def _note(what):
     with open({path!r}, "a") as runs:

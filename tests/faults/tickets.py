@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import hashlib
 
-from blixard.daemon.image_ways import ImageWays
+from blixard.daemon.images.transport import ImageWays
+from blixard.dataplane.channel.identity import Contexts, Credentials
+from blixard.dataplane.channel.link import SocketLink
+from blixard.dataplane.channel.opening import dial
+from blixard.dataplane.channel.ports import LinkBroken
+from blixard.dataplane.channel.tickets import TICKET_SECONDS, Refusal
 from blixard.images.mover.ports import Offer
 from blixard.images.swarm import messages as m
-from blixard.lanes.identity import Contexts, Credentials
-from blixard.lanes.link import SocketLink
-from blixard.lanes.opening import dial
-from blixard.lanes.ports import LinkBroken
-from blixard.lanes.tickets import TICKET_SECONDS, Refusal
 from blixard.model.member import MemberRecord, MemberRole
 from blixard.model.transfer import Carrier, Priority
 from blixard.transport.grpc.peer.channels import Channels

@@ -7,14 +7,14 @@ import random
 from collections.abc import Callable
 from functools import cache
 
-from blixard.images import manifest
-from blixard.images.bitmap import Bitmap
-from blixard.images.chunking import Chunker
-from blixard.images.manifest import CHUNK_BYTES, Manifest
-from blixard.images.patching import BadPatch, apply_patch, make_patch
+from blixard.dataplane.channel.ports import LinkBroken
+from blixard.images.download.delta import BadPatch, apply_patch, make_patch
+from blixard.images.formats import manifest
+from blixard.images.formats.bitmap import Bitmap
+from blixard.images.formats.chunking import Chunker
+from blixard.images.formats.manifest import CHUNK_BYTES, Manifest
 from blixard.images.swarm import messages as m
 from blixard.images.swarm.pieces import Pieces, set_of
-from blixard.lanes.ports import LinkBroken
 from blixard.model.errors import BlixardError
 from tests.fuzz.mutations import bytes_mutated
 

@@ -18,30 +18,30 @@ import msgspec
 from lxml import etree
 from pycdlib import PyCdlib
 
+from blixard.hypervisor.contract.backend import Accelerator, Cdrom, Disk, Domain
+from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.seed import build_seed
+from blixard.hypervisor.libvirt.xml.domain import Cache, domain_xml, read_definition
+from blixard.hypervisor.networks.agent_addresses import ADDRESSES_MAX, told_addresses
+from blixard.hypervisor.qga.link import Read, Started, Status, Written, parsed
 from blixard.model import requests, validate
 from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
 from blixard.model.record import VmRecord
-from blixard.reconcile.domain import domain
-from blixard.scheduler.vms import given_fields
+from blixard.reconcile.vm.domain import domain
+from blixard.scheduler.vm.update import given_fields
 from blixard.schema import convert
 from blixard.schema.methods import METHODS
 from blixard.security.principal import Principal
 from blixard.security.secretbox import SecretBox
-from blixard.services.call import Call
-from blixard.services.checks import check
+from blixard.services.base.call import Call
 from blixard.services.pipeline import digest
+from blixard.services.validation.stage import check
 from blixard.transport.grpc.errors import status_of
 from blixard.transport.http.codec import decode_error, decode_request, encode_error
 from blixard.transport.quic import framing
-from blixard.vm.agent_addresses import ADDRESSES_MAX, told_addresses
-from blixard.vm.backend import Accelerator, Cdrom, Disk, Domain
-from blixard.vm.layout import VmFiles
-from blixard.vm.libvirt.domain_xml import Cache, domain_xml, read_definition
-from blixard.vm.qga.link import Read, Started, Status, Written, parsed
-from blixard.vm.seed import build_seed
 from tests.fuzz.http2 import http2
 from tests.fuzz.image_peers import image_peer
 from tests.fuzz.mutations import bytes_mutated, deep_text, json_mutated

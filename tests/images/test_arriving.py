@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.arriving import WrongChunk, arrive
-from blixard.images.chunking import Chunker
-from blixard.images.manifest import CHUNK_BYTES, Manifest
-from blixard.images.serving import open_stored
+from blixard.images.blobs.serving import open_stored
+from blixard.images.download.incoming import WrongChunk, arrive
+from blixard.images.formats.chunking import Chunker
+from blixard.images.formats.manifest import CHUNK_BYTES, Manifest
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.images.bitmap import Bitmap
+from blixard.images.formats.bitmap import Bitmap
 from blixard.model.errors import BlixardError
 
 SIZE = 77

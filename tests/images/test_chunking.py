@@ -5,8 +5,8 @@ import hashlib
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.images.chunking import Chunker
-from blixard.images.manifest import chunk_digest
+from blixard.images.formats.chunking import Chunker
+from blixard.images.formats.manifest import chunk_digest
 
 CHUNK = 4096
 LENGTHS = st.integers(0, 3 * CHUNK) | st.sampled_from([CHUNK, 5 * CHUNK])

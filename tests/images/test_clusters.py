@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.clusters import find_clusters, pack
-from blixard.images.contents import slices
+from blixard.images.download.delta_sources import slices
+from blixard.images.download.qcow2_clusters import find_clusters, pack
 from tests.images.conftest import QemuImg
 
 CLUSTER = 65536

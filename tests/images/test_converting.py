@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.published import Published
+from blixard.images.blobs.stored import StoredImage
+from blixard.images.importing.checksums import Published
 from blixard.images.store import ImageStore
-from blixard.images.stored import StoredImage
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.copying import SLICE_BYTES, FileCopy, precheck
-from blixard.images.importing import Importer
+from blixard.images.importing.from_file import SLICE_BYTES, FileCopy, precheck
+from blixard.images.importing.writer import Importer
 from blixard.model.errors import BlixardError
 
 SECRETIVE = "/proc/self/mountinfo"  # knows of neither SEEK_DATA nor SEEK_HOLE

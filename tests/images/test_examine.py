@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.examine import LIMITS, Examiner
+from blixard.images.importing.check import LIMITS, Examiner
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import Identity, Limits, Sandbox, fd_path

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.images.formats import HEADER_BYTES, FormatFacts, probe
+from blixard.images.formats.detect import HEADER_BYTES, FormatFacts, probe
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
 

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.arriving import arrive
-from blixard.images.manifest import CHUNK_BYTES
-from blixard.images.resuming import KEEP_SECONDS, RESTING_SECONDS
+from blixard.images.blobs.incoming_files import KEEP_SECONDS, RESTING_SECONDS
+from blixard.images.download.incoming import arrive
+from blixard.images.formats.manifest import CHUNK_BYTES
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError
 from tests.images.test_arriving import MANIFEST, chunk

@@ -5,7 +5,7 @@ import hashlib
 import msgspec
 import pytest
 
-from blixard.images.manifest import Manifest, chunk_digest, decode, encode, pack, unpack
+from blixard.images.formats.manifest import Manifest, chunk_digest, decode, encode, pack, unpack
 from blixard.model.errors import BlixardError
 
 CONTENT = b"a" * 4096 + b"b" * 4096 + b"tail"

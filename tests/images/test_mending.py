@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.mending import BLOCK_BYTES, mend
+from blixard.images.blobs.repair import BLOCK_BYTES, mend
 from blixard.images.store import ImageStore
 
 CONTENT = os.urandom(64 * BLOCK_BYTES + 100)

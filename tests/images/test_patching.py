@@ -9,8 +9,8 @@ import zstandard
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.images.manifest import CHUNK_BYTES
-from blixard.images.patching import BadPatch, Likeness, apply_patch, make_patch
+from blixard.images.download.delta import BadPatch, Likeness, apply_patch, make_patch
+from blixard.images.formats.manifest import CHUNK_BYTES
 
 RANDOM = random.Random(7)
 OLD = [RANDOM.randbytes(CHUNK_BYTES) for _ in range(40)]

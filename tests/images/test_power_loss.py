@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.arriving import Arriving, arrive
-from blixard.images.chunking import Chunker
-from blixard.images.layout import Layout
-from blixard.images.manifest import CHUNK_BYTES, Manifest
-from blixard.images.serving import open_stored
+from blixard.images.blobs.layout import Layout
+from blixard.images.blobs.serving import open_stored
+from blixard.images.download.incoming import Arriving, arrive
+from blixard.images.formats.chunking import Chunker
+from blixard.images.formats.manifest import CHUNK_BYTES, Manifest
 
 _GOING_DOWN, _WITHOUT_ITS_LOG = 0x8004587D, struct.pack("=I", 2)  # linux: *_IOC_SHUTDOWN
 

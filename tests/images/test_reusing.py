@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.arriving import arrive
-from blixard.images.manifest import CHUNK_BYTES, Manifest, chunk_digest
-from blixard.images.reusing import Chunks, reuse
-from blixard.images.serving import open_stored
+from blixard.images.blobs.serving import open_stored
+from blixard.images.download.dedup import Chunks, reuse
+from blixard.images.download.incoming import arrive
+from blixard.images.formats.manifest import CHUNK_BYTES, Manifest, chunk_digest
 from blixard.images.store import ImageStore
 
 A, B, C, D = (os.urandom(CHUNK_BYTES) for _ in range(4))

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from blixard.images import scrub as module
+from blixard.images.blobs.verify import Rehash
 from blixard.images.scrub import Scrub
 from blixard.images.store import ImageStore
-from blixard.images.verifying import Rehash
 from blixard.model.errors import BlixardError, Code
 from tests.images.test_verifying import rot
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.images.scrub_plan import next_due, pause_seconds
+from blixard.images.blobs.scrub_plan import next_due, pause_seconds
 
 WEEK = 604_800.0
 

@@ -10,8 +10,8 @@ from pathlib import Path, PurePosixPath
 
 import pytest
 
-from blixard.images import source
-from blixard.images.source import open_beneath
+from blixard.images.importing import source
+from blixard.images.importing.source import open_beneath
 from blixard.model.errors import BlixardError, Code
 
 Resolver = Callable[[int, PurePosixPath], int]
@@ -166,7 +166,7 @@ def test_a_file_the_daemon_may_not_read(tmp_path: Path) -> None:
     (tmp_path / "disk.raw").chmod(0o600)
     script = (
         "import os, sys; from pathlib import Path\n"
-        "from blixard.images.source import open_beneath\n"
+        "from blixard.images.importing.source import open_beneath\n"
         "from blixard.model.errors import BlixardError\n"
         "root = os.open(sys.argv[1], os.O_PATH); os.fchdir(root); os.setuid(65534)\n"
         "try: open_beneath([Path(f'/proc/self/fd/{root}')], f'/proc/self/fd/{root}/disk.raw')\n"

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.space import Reservation, SpaceLedger
+from blixard.images.blobs.space import Reservation, SpaceLedger
 from blixard.model.errors import BlixardError, Code
 
 ROOT = Path("/images")

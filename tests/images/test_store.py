@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
+from blixard.images.blobs.stored import StoredImage
 from blixard.images.store import ImageStore
-from blixard.images.stored import StoredImage
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
 

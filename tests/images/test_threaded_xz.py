@@ -9,7 +9,7 @@ import subprocess
 
 import pytest
 
-from blixard.images.forms import Form
+from blixard.images.formats.containers import Form
 from blixard.images.unpacker import threaded_xz
 from blixard.images.unpacker.decompressing import PIECE_BYTES, decompressed
 from blixard.model.errors import BlixardError

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
+from blixard.images.blobs.verify import SLICE_BYTES, Rehash
 from blixard.images.store import ImageStore
-from blixard.images.verifying import SLICE_BYTES, Rehash
 from blixard.model.errors import BlixardError, Code
 from tests.support.descriptors import open_files
 
@@ -138,7 +138,7 @@ async def test_a_disk_that_fails_to_read(
         raise OSError(errno.EIO, "Input/output error")
 
     with monkeypatch.context() as patched:
-        patched.setattr("blixard.images.verifying.os.preadv", fails)
+        patched.setattr("blixard.images.blobs.verify.os.preadv", fails)
         assert "does not give the bytes" in await store.verify(SHA)
     assert (await refusal(held(store))).code is Code.FAILED_PRECONDITION
 

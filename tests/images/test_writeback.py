@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from blixard.images.writeback import start_writeback
+from blixard.images.blobs.writeback import start_writeback
 
 
 def test_it_does_a_file_no_harm(tmp_path: Path) -> None:

@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
+from tests.hypervisor.hosts import boot_sector
 from tests.support.daemon import ROOT
 from tests.support.lab import Lab
-from tests.vm.hosts import boot_sector
 
 # The base that hosts are made from takes minutes once; then all of this takes about one.
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3600)]

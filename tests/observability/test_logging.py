@@ -38,13 +38,13 @@ def lines(stream: io.StringIO) -> list[dict[str, object]]:
 
 def test_json_events_carry_time_level_logger_and_values(stream: io.StringIO) -> None:
     configure("info", "json", stream)
-    structlog.get_logger("blixard.vm").info("vm started", vm="web", vcpus=2)
+    structlog.get_logger("blixard.hypervisor").info("vm started", vm="web", vcpus=2)
     (event,) = lines(stream)
     assert str(event.pop("timestamp")).endswith("Z")
     assert event == {
         "event": "vm started",
         "level": "info",
-        "logger": "blixard.vm",
+        "logger": "blixard.hypervisor",
         "vm": "web",
         "vcpus": 2,
     }
@@ -136,7 +136,7 @@ def test_each_line_for_the_journal_begins_with_its_priority(
         named = (file if is_journal else tmp_path).stat()
         monkeypatch.setenv("JOURNAL_STREAM", f"{named.st_dev}:{named.st_ino}")
         configure("debug", "text", output)
-        log = structlog.get_logger("blixard.vm")
+        log = structlog.get_logger("blixard.hypervisor")
         for method in (log.debug, log.info, log.warning):
             method("an event")
         log.error("with a traceback", exc_info=ValueError("its own line"))

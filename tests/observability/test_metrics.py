@@ -5,7 +5,7 @@ from __future__ import annotations
 from prometheus_client.parser import text_string_to_metric_families
 from rpds import HashTrieMap
 
-from blixard.daemon.gauges import update_gauges
+from blixard.daemon.telemetry.gauges import update_gauges
 from blixard.model.operation import MigrationWay, OperationState, Progress
 from blixard.observability.metrics import CONTENT_TYPE, Metrics
 from blixard.state.cluster import ClusterState

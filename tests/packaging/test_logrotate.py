@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.services.console_log import LogReader
+from blixard.services.guest.console_log import LogReader
 from tests.support.daemon import ROOT
 
 LIMIT = 4 << 20

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.daemon import host
+from blixard.daemon.host import facts as host
 from blixard.daemon.main import EXIT_CONFIG
 from blixard.security.sandbox import IMAGE_USER
 
@@ -84,7 +84,7 @@ SANDBOXED = """
 import asyncio, os, sys
 from pathlib import Path
 from blixard.security.sandbox import Identity, Limits, Sandbox
-from blixard.vm.qemu_img import create_qcow2, resize_qcow2
+from blixard.hypervisor.disks.qemu_img import create_qcow2, resize_qcow2
 
 async def main(directory):
     sandbox = Sandbox(Identity(65404, 65404))
@@ -111,7 +111,7 @@ def test_the_units_capabilities_are_what_the_sandbox_needs(tmp_path: Path) -> No
 
 WATCHING = """
 import sys
-from blixard.vm.libvirt.process import is_halted
+from blixard.hypervisor.libvirt.domain.process import is_halted
 assert is_halted(int(sys.argv[1]))
 """
 

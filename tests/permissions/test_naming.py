@@ -26,8 +26,8 @@ from blixard.model.vm_backup import VmBackup
 from blixard.model.vm_recovery import DeleteOldDisk, OldDiskRecord
 from blixard.schema.methods import BY_KEY, METHODS, Method
 from blixard.security.policy import BY_ROLE, Permission
-from blixard.services.about import of
-from blixard.services.actions import actions
+from blixard.services.authz.actions import actions
+from blixard.services.base.resources import of
 from blixard.transport.inproc import InprocTransport
 from tests.permissions.test_actions import set_policy
 from tests.permissions.test_table import decision, request_for

@@ -28,8 +28,8 @@ from blixard.model.vm import DiskSpec, VmSpec, WaitCondition
 from blixard.schema.methods import METHODS, Kind, Method
 from blixard.security import enrolment, tokens
 from blixard.security.policy import BY_ROLE, WITHIN_TENANTS, Permission, allowed
-from blixard.services import delegation
-from blixard.services.call import Dispatcher
+from blixard.services.access import delegation
+from blixard.services.base.call import Dispatcher
 from blixard.transport.endpoint import Endpoint
 from blixard.transport.grpc import GrpcClient, GrpcServer
 from blixard.transport.http.client import HttpClient

@@ -12,12 +12,12 @@ from typing import Any
 
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
-from blixard.reconcile import image_steps as s
+from blixard.reconcile.images import steps as s
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
-from blixard.state.image_sources import sources
-from blixard.state.replicas import names_of
+from blixard.state.images.replicas import names_of
+from blixard.state.images.sources import sources
 from tests.state.test_apply import SHA
 
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.hypervisor.contract.backend import DomainState, Observation
 from blixard.model import command as c
 from blixard.model.record import VmRecord
 from blixard.model.subnet import in_turn
 from blixard.model.vm import NicSpec
-from blixard.reconcile.addresses import due
+from blixard.reconcile.vm.addresses import due
 from blixard.state.cluster import ClusterState
-from blixard.vm.backend import DomainState, Observation
 from tests.scheduler.test_nics import vm
 from tests.state.test_addresses import BASE, SUBNET, A, B, C, X, Y, at, on_nat, run
 

@@ -15,9 +15,9 @@ from blixard.aiokit.tasks import spawn
 from blixard.model import command as c
 from blixard.model.operation import OperationState
 from blixard.model.vm import Autostart, DesiredState, VmState
-from blixard.reconcile.boot_loop import BootLoop
-from blixard.reconcile.boots import Boot
-from blixard.reconcile.worker import HELD
+from blixard.reconcile.host.autostart import Boot
+from blixard.reconcile.host.autostart_loop import BootLoop
+from blixard.reconcile.vm.worker import HELD
 from tests.support.moves import advance, begin
 from tests.support.node import InProcessNode
 
@@ -30,7 +30,7 @@ class Boots:
     def __init__(self, node: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> None:
         self.node = node
         self._number = 0
-        monkeypatch.setattr("blixard.daemon.host.boot_id", lambda: f"boot-{self._number}")
+        monkeypatch.setattr("blixard.daemon.host.facts.boot_id", lambda: f"boot-{self._number}")
 
     async def __call__(self) -> None:
         await self.node.stop()

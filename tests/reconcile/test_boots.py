@@ -9,7 +9,7 @@ import pytest
 from blixard.model.image import ImageFormat
 from blixard.model.record import VmRecord, VmReport
 from blixard.model.vm import Autostart, Power, PowerAction, VmSpec, VmState
-from blixard.reconcile.boots import (
+from blixard.reconcile.host.autostart import (
     PATIENCE_SECONDS,
     Boot,
     Turn,

@@ -9,8 +9,8 @@ from rpds import HashTrieMap
 from blixard.model import command as c
 from blixard.model.errors import BlixardError
 from blixard.model.member import MemberRecord, MemberRole
-from blixard.reconcile.clock_report_loop import due
-from blixard.scheduler.moves import Move, plan_move
+from blixard.reconcile.cluster.clock_report_loop import due
+from blixard.scheduler.migration.plan import Move, plan_move
 from blixard.state import codec
 from tests.reconcile.test_clocks import HOUR, Times
 from tests.state.test_cordons import cluster, record

@@ -11,9 +11,9 @@ from rpds import HashTrieMap
 from blixard.consensus.core.messages import ConfState
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRecord, MemberRole
-from blixard.reconcile import clock_loop
-from blixard.reconcile.clock_loop import ClockLoop, ClockPorts
-from blixard.reconcile.clocks import KNOWN_SECONDS, TOLERANCE_MS, Clocks, agreed_ms
+from blixard.reconcile.cluster import clock_loop
+from blixard.reconcile.cluster.clock_loop import ClockLoop, ClockPorts
+from blixard.reconcile.cluster.clock_skew import KNOWN_SECONDS, TOLERANCE_MS, Clocks, agreed_ms
 from blixard.state.cluster import ClusterState
 from tests.support.memory_members import MemoryLog, MemoryMember
 

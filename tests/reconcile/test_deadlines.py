@@ -13,13 +13,19 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import ENDED, MigrationWay, OperationRecord, OperationState, Progress
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power
-from blixard.reconcile import deadlines
-from blixard.reconcile.deadlines import Elapsed, Stopwatch, expiry, progress_in_queue, progress_of
-from blixard.reconcile.migrations import end_state, runs_there, why_stay
-from blixard.scheduler.moves import Move, plan_move
-from blixard.services.operation_views import view
-from blixard.state import vm_table
+from blixard.reconcile.migration import deadlines
+from blixard.reconcile.migration.deadlines import (
+    Elapsed,
+    Stopwatch,
+    expiry,
+    progress_in_queue,
+    progress_of,
+)
+from blixard.reconcile.migration.plan import end_state, runs_there, why_stay
+from blixard.scheduler.migration.plan import Move, plan_move
+from blixard.services.views.operations import view
 from blixard.state.cluster import ClusterState
+from blixard.state.tables import vms as vm_table
 from tests.state.test_cordons import cluster, ordered, record
 from tests.state.test_operations import refused, step, told
 

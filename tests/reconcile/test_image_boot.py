@@ -12,7 +12,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Placing
 from blixard.model.transfer import Priority
 from blixard.model.vm import DesiredState, Power, VmSpec, VmState, WaitCondition
-from blixard.reconcile.image_copies import CopyPorts
+from blixard.reconcile.images.replicas import CopyPorts
 from tests.reconcile.conftest import CONTENT
 from tests.reconcile.test_image_loop import place
 from tests.support.image_nodes import ImageNode, StoreMover, image_nodes

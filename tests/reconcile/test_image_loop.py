@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable
 
 import pytest
 
-from blixard.images.stored import StoredImage
+from blixard.images.blobs.stored import StoredImage
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules, Placing
@@ -22,7 +22,7 @@ SHA = hashlib.sha256(CONTENT).hexdigest()
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("blixard.reconcile.image_loop.RETRY_SECONDS", (0.01, 0.02))
+    monkeypatch.setattr("blixard.reconcile.images.loop.RETRY_SECONDS", (0.01, 0.02))
 
 
 @pytest.fixture

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from blixard.model import command as c
 from blixard.model.image import ImageRules
 from blixard.model.transfer import Priority
-from blixard.reconcile import image_steps as s
+from blixard.reconcile.images import steps as s
 from blixard.state.cluster import ClusterState
-from blixard.state.image_sources import sources
-from blixard.state.replicas import names_of
+from blixard.state.images.replicas import names_of
+from blixard.state.images.sources import sources
 from tests.reconcile.interleavings import Actor, Broken, Build, Program, World, Write, explore
 from tests.state.test_apply import SHA, image, vm
 from tests.state.test_replicas import spread, tell

@@ -11,8 +11,8 @@ from blixard.model import command as c
 from blixard.model.image import ImageFormat, ImageRules, Placing
 from blixard.model.record import ImageRecord, LaunchRecord, NodeRecord
 from blixard.model.transfer import Priority
-from blixard.reconcile.image_room import Drop, Held, Room, drops, fitting
-from blixard.reconcile.images import (
+from blixard.reconcile.images.eviction import Drop, Held, Room, drops, fitting
+from blixard.reconcile.images.plan import (
     DAY_MS,
     TAKEOVER_MS,
     contents,

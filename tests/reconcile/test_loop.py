@@ -10,13 +10,13 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.aiokit.watermark import Watermark
+from blixard.hypervisor.contract.backend import Domain, DomainState, Event
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmReport
 from blixard.model.vm import DesiredState, VmState, WaitCondition
-from blixard.reconcile import loop
 from blixard.reconcile.ports import PLACES
-from blixard.reconcile.worker import Worker
-from blixard.vm.backend import Domain, DomainState, Event
+from blixard.reconcile.vm import loop
+from blixard.reconcile.vm.worker import Worker
 from tests.support.node import InProcessNode
 
 W = WaitCondition
@@ -227,7 +227,7 @@ async def test_a_guest_that_pauses_again_at_once_is_not_resumed_in_a_circle(
     async def paused(uuid: str) -> object:
         from msgspec.structs import replace
 
-        from blixard.vm.backend import DomainState
+        from blixard.hypervisor.contract.backend import DomainState
 
         seen = await observe(uuid)
         assert seen is not None
@@ -260,7 +260,7 @@ async def test_a_definition_that_never_takes_is_not_made_in_a_circle(node: InPro
 
     node.backend.observe = old  # type: ignore[method-assign, assignment]
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("blixard.reconcile.worker.RETRY_SECONDS", (0.05, 60.0))
+        patch.setattr("blixard.reconcile.vm.worker.RETRY_SECONDS", (0.05, 60.0))
         await node.apply(image="tiny")
         await node.called("define", 3)
         await asyncio.sleep(0.2)
@@ -293,7 +293,7 @@ async def test_orders_given_faster_than_they_are_done_end_with_the_last(
 async def test_interrupted_events_are_taken_up_again(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("blixard.reconcile.loop.EVENTS_RETRY_SECONDS", 0.01)
+    monkeypatch.setattr("blixard.reconcile.vm.loop.EVENTS_RETRY_SECONDS", 0.01)
     await node.stop()
     await node.start(serve=False)
     real = node.backend.events
@@ -392,7 +392,7 @@ async def test_closing_waits_for_the_backend_and_leaves_guests_alone(node: InPro
 async def test_a_hypervisor_that_is_back_is_asked_at_once(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("blixard.reconcile.worker.RETRY_SECONDS", (60.0,))
+    monkeypatch.setattr("blixard.reconcile.vm.worker.RETRY_SECONDS", (60.0,))
     node.fail = failing("start")  # type: ignore[assignment]
     await node.apply(image="tiny", state=STARTED)
     await node.called("start")
@@ -405,7 +405,7 @@ async def test_events_do_not_hurry_what_is_tried_again(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A start that fails can itself cause events; only a caller's change counts."""
-    monkeypatch.setattr("blixard.reconcile.worker.RETRY_SECONDS", (0.01, 60.0))
+    monkeypatch.setattr("blixard.reconcile.vm.worker.RETRY_SECONDS", (0.01, 60.0))
     node.fail = failing("start")  # type: ignore[assignment]
     await node.apply(image="tiny", state=STARTED)
     await node.called("start", 2)

@@ -11,7 +11,7 @@ from blixard.consensus.core.messages import ConfState
 from blixard.model import command as c
 from blixard.model.member import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.record import NodeRecord
-from blixard.reconcile.member_loop import MemberLoop, MemberPorts
+from blixard.reconcile.cluster.member_loop import MemberLoop, MemberPorts
 from tests.support.memory_members import MemoryLog, MemoryMember
 
 VOTER, LEARNER = MemberRole.VOTER, MemberRole.LEARNER
@@ -75,7 +75,7 @@ class Members:
 
 @pytest.fixture
 async def members(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Members]:
-    monkeypatch.setattr("blixard.reconcile.member_loop.LOOK_SECONDS", 0.01)
+    monkeypatch.setattr("blixard.reconcile.cluster.member_loop.LOOK_SECONDS", 0.01)
     members = Members()
     for loop in members.loops.values():
         loop.start()

@@ -13,7 +13,7 @@ from blixard.consensus.core.messages import ConfChange, ConfState
 from blixard.consensus.core.tracker import Tracker
 from blixard.consensus.raft.membership import Following, Standing
 from blixard.model.member import MemberRole
-from blixard.reconcile.members import CAUGHT_UP_ENTRIES, HandOver, Waiting, next_step
+from blixard.reconcile.cluster.members import CAUGHT_UP_ENTRIES, HandOver, Waiting, next_step
 
 VOTER, LEARNER, AGENT = MemberRole.VOTER, MemberRole.LEARNER, MemberRole.AGENT
 COMMIT = 5000

@@ -17,7 +17,7 @@ from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.record import NodeRecord, Outcome
-from blixard.reconcile.member_loop import MemberLoop, MemberPorts
+from blixard.reconcile.cluster.member_loop import MemberLoop, MemberPorts
 from blixard.state.machine import StateMachine
 from tests.consensus.raft.cluster import SECONDS, Cluster
 from tests.consensus.raft.network import Wire

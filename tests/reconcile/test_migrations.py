@@ -13,7 +13,7 @@ from blixard.model.operation import (
     OperationState,
 )
 from blixard.model.vm import Power, PowerAction
-from blixard.reconcile.migrations import Step, next_step, runs_there, why_stay
+from blixard.reconcile.migration.plan import Step, next_step, runs_there, why_stay
 from tests.state.test_apply import vm
 
 S = OperationState

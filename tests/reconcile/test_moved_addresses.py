@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model import command as c
 from blixard.model.record import VmRecord
 from blixard.model.subnet import is_guests
 from blixard.model.vm import NicSpec
-from blixard.vm.network_table import NetworkTable
 from tests.support.hosts_in_memory import Hosts
 
 SUBNETS = {"n1": "10.9.0.0/24", "n2": "10.9.0.0/24", "n3": "10.77.0.0/24"}

@@ -10,14 +10,14 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.hypervisor.contract.backend import DomainState
+from blixard.hypervisor.contract.migration import Pace
+from blixard.hypervisor.host import migration_sockets
 from blixard.model.command import ChangeVm
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import MigrationWay, OperationState
-from blixard.reconcile.migration_ports import decode
-from blixard.scheduler.moves import Move, plan_move
-from blixard.vm import migration_sockets
-from blixard.vm.backend import DomainState
-from blixard.vm.migrating import Pace
+from blixard.reconcile.migration.ports import decode
+from blixard.scheduler.migration.plan import Move, plan_move
 from tests.support.hosts_in_memory import Hosts
 
 
@@ -139,7 +139,7 @@ async def test_no_more_vms_move_at_a_time_than_the_cluster_is_to_bear(hosts: Hos
 async def test_what_holds_up_a_guest_that_has_arrived_is_said(
     hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("blixard.reconcile.migration_loop.RETRY_SECONDS", (0.0,))
+    monkeypatch.setattr("blixard.reconcile.migration.loop.RETRY_SECONDS", (0.0,))
     vm = await hosts.vm()
     no_memory = BlixardError(Code.RESOURCE_EXHAUSTED, "cannot allocate memory")
     hosts["n2"].faults.failure = lambda call, uuid: no_memory if call == "start" else None

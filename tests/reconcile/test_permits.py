@@ -54,7 +54,7 @@ async def test_no_guest_starts_before_a_majority_was_heard(
             raise BlixardError(Code.UNAVAILABLE, "no leader")
         return node.node.consensus.applied_index
 
-    monkeypatch.setattr("blixard.reconcile.boot_loop.RETRY_SECONDS", 0.01)
+    monkeypatch.setattr("blixard.reconcile.host.autostart_loop.RETRY_SECONDS", 0.01)
     await node.start(serve=False)
     monkeypatch.setattr(node.node.consensus, "read_index", read_index)
     before = node.calls["observe"]

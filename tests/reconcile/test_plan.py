@@ -8,10 +8,11 @@ from hypothesis import strategies as st
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from blixard.hypervisor.contract.backend import DomainState, Observation
 from blixard.model.image import ImageFormat
 from blixard.model.record import VmRecord, VmReport
 from blixard.model.vm import Power, PowerAction, VmSpec, VmState
-from blixard.reconcile.plan import (
+from blixard.reconcile.vm.plan import (
     ACPI_REPEAT_SECONDS,
     Plan,
     Step,
@@ -27,7 +28,6 @@ from blixard.reconcile.plan import (
     report,
     reset,
 )
-from blixard.vm.backend import DomainState, Observation
 
 D = DomainState
 NOW = 1000.0

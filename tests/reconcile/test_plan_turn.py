@@ -22,8 +22,13 @@ from blixard.model.operation import (
 )
 from blixard.model.record import VmReport
 from blixard.model.vm import Power, VmState
-from blixard.reconcile.plan_steps import ATTEMPTS, Caps, Now
-from blixard.reconcile.plan_turn import ENDING_SECONDS, PATIENCE_SECONDS, STALLED_SECONDS, next_turn
+from blixard.reconcile.drain.plan import (
+    ENDING_SECONDS,
+    PATIENCE_SECONDS,
+    STALLED_SECONDS,
+    next_turn,
+)
+from blixard.reconcile.drain.steps import ATTEMPTS, Caps, Now
 from blixard.state.cluster import ClusterState
 from tests.state.test_cordons import cluster, ordered, record
 from tests.state.test_operations import told

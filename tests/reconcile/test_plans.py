@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from blixard.hypervisor.contract.backend import DomainState
 from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.operation import (
@@ -21,10 +22,9 @@ from blixard.model.operation import (
 from blixard.model.placement import NodeState
 from blixard.model.record import Outcome
 from blixard.model.vm import Power, VmState
-from blixard.reconcile import plan_loop
+from blixard.reconcile.drain import loop as plan_loop
 from blixard.state.cluster import ClusterState
-from blixard.state.plans import node_state
-from blixard.vm.backend import DomainState
+from blixard.state.migration.drain import node_state
 from tests.support.hosts_in_memory import Hosts, Log
 
 _S = OperationState

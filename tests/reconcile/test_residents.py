@@ -6,10 +6,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from blixard.reconcile.residents import Change, Residents
-from blixard.state import vm_table
+from blixard.reconcile.local_vms import Change, Residents
 from blixard.state.cluster import ClusterState
-from blixard.state.vm_writes import KEPT
+from blixard.state.indexes.changed_vms import KEPT
+from blixard.state.tables import vms as vm_table
 from tests.state.test_addresses import BASE, at, vm
 
 NAMES = st.sampled_from(("one", "two", "three"))

@@ -7,13 +7,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from blixard.hypervisor.contract.backend import DomainState, Observation
 from blixard.model.image import ImageFormat
 from blixard.model.record import VmRecord, VmReport
 from blixard.model.snapshot import RevertOrder
 from blixard.model.vm import Power, PowerAction, VmSpec, VmState
-from blixard.reconcile.plan import Step, booted, is_off, plan, report
-from blixard.reconcile.reverting import gave_up, noted, plan_revert, reverted
-from blixard.vm.backend import DomainState, Observation
+from blixard.reconcile.vm.plan import Step, booted, is_off, plan, report
+from blixard.reconcile.vm.revert import gave_up, noted, plan_revert, reverted
 
 D = DomainState
 ON, OFF, PAUSED = Power.RUNNING, Power.STOPPED, Power.PAUSED

@@ -15,9 +15,9 @@ from blixard.model import command as c
 from blixard.model.placement import RoomRecord
 from blixard.model.record import Outcome
 from blixard.model.vm import WaitCondition
-from blixard.reconcile import room_loop
-from blixard.reconcile.image_room import spare_bytes
-from blixard.reconcile.room_loop import RoomLoop, RoomPorts, due, measured
+from blixard.reconcile.host import disk_space_loop
+from blixard.reconcile.host.disk_space_loop import RoomLoop, RoomPorts, due, measured
+from blixard.reconcile.images.eviction import spare_bytes
 from blixard.state.cluster import ClusterState
 from tests.images.conftest import small_disk
 from tests.support.node import InProcessNode
@@ -53,9 +53,9 @@ def test_older_members_would_not_know_of_it() -> None:
 
 def test_a_separate_replica_disk_is_measured_and_told(small_disk: Path) -> None:
     data = small_disk.parent
-    assert room_loop.replica_disk(data) is UNSET
+    assert disk_space_loop.replica_disk(data) is UNSET
     (data / "standby").symlink_to(small_disk)
-    assert room_loop.replica_disk(data) == (4, 4)
+    assert disk_space_loop.replica_disk(data) == (4, 4)
     empty, full = (replace(NOW, replica_disk=(4, free)) for free in (4, 0))
     assert due(knowing(empty, level=c.INTEGRITY_LEVEL), empty) is None
     assert due(knowing(empty, level=c.INTEGRITY_LEVEL), full) == c.ReportRoom(room=full)
@@ -76,8 +76,8 @@ async def test_a_node_tells_once_and_again_when_files_have_come(
     def measure(node: str, files: Path, images: Path, spare: int) -> RoomRecord:
         return RoomRecord(node=node, disk_mib=10_000, free_mib=next(rooms, 6000))
 
-    monkeypatch.setattr(room_loop, "measured", measure)
-    monkeypatch.setattr(room_loop, "LEAST_SECONDS", 0.0)
+    monkeypatch.setattr(disk_space_loop, "measured", measure)
+    monkeypatch.setattr(disk_space_loop, "LEAST_SECONDS", 0.0)
     node = InProcessNode(tmp_path)
     await node.start()
     await node.until(lambda: "n1" in node.state.rooms)
@@ -101,7 +101,7 @@ async def test_a_node_tells_once_and_again_when_files_have_come(
 async def test_a_node_tells_as_soon_as_an_upgrade_lets_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(room_loop, "LEAST_SECONDS", 0.0)
+    monkeypatch.setattr(disk_space_loop, "LEAST_SECONDS", 0.0)
     node = InProcessNode(tmp_path)
     await node.start(serve=False)
     state, told = knowing(level=c.PLACEMENT_LEVEL - 1), asyncio.Queue[c.Body]()
@@ -129,7 +129,7 @@ async def test_a_node_tells_as_soon_as_an_upgrade_lets_it(
     )
     loop = RoomLoop(ports, on_failure=node.defects.append)
     loop.start()
-    async with asyncio.timeout(room_loop.LOOK_SECONDS / 2):
+    async with asyncio.timeout(disk_space_loop.LOOK_SECONDS / 2):
         assert isinstance(await told.get(), c.ReportRoom)
     await loop.close()
     await node.stop()

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from blixard.model import command as c
 from blixard.model.record import NodeRecord
-from blixard.reconcile.silence_loop import SILENT_SECONDS, due
+from blixard.reconcile.cluster.liveness_loop import SILENT_SECONDS, due
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
-from blixard.state.silence import silent_since, why_unknown
+from blixard.state.liveness import silent_since, why_unknown
 
 WINDOW_MS = 3_600_000
 

@@ -9,14 +9,17 @@ from typing import Any
 
 import pytest
 
+from blixard.hypervisor.contract.backend import DomainState
+from blixard.hypervisor.contract.migration import Sent, Stage, unresponsive
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationState
 from blixard.model.record import VmRecord
 from blixard.model.vm import Power, VmState
-from blixard.reconcile import deadline_loop, deadlines, departing, migration_loop
-from blixard.vm.backend import DomainState
-from blixard.vm.migrating import Sent, Stage, unresponsive
+from blixard.reconcile.drain import deadline_loop
+from blixard.reconcile.migration import deadlines
+from blixard.reconcile.migration import loop as migration_loop
+from blixard.reconcile.migration import source as departing
 from tests.support.hosts_in_memory import Host, Hosts
 
 S = OperationState

@@ -12,11 +12,11 @@ from blixard.model import command as c
 from blixard.model.operation import OperationRecord, OperationState, StepState
 from blixard.model.placement import NodeState
 from blixard.model.requests import Returning
-from blixard.scheduler.drain import plan_drain
-from blixard.scheduler.returning import plan_return
-from blixard.scheduler.several import Planned, Terms
-from blixard.services.operation_views import view
-from blixard.state.plans import node_state
+from blixard.scheduler.drain.batch import Planned, Terms
+from blixard.scheduler.drain.drain import plan_drain
+from blixard.scheduler.drain.move_back import plan_return
+from blixard.services.views.operations import view
+from blixard.state.migration.drain import node_state
 from tests.support.hosts_in_memory import Hosts
 
 

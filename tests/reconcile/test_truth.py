@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from blixard.hypervisor.contract.backend import DomainState
 from blixard.model.record import VmReport
 from blixard.model.vm import VmState
-from blixard.reconcile.truth import told
-from blixard.vm.backend import DomainState
+from blixard.reconcile.vm.status import told
 from tests.reconcile.test_plan import OFF, ON, record, seen
 
 D = DomainState

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from blixard.model import command as c
 from blixard.model.transfer import Priority
-from blixard.reconcile import image_steps as s
-from blixard.state import witnesses
+from blixard.reconcile.images import steps as s
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
+from blixard.state.images import witnesses
 from tests.reconcile.interleavings import FORGED, TRUE, Actor, Broken, Forge, World, Write, explore
 from tests.reconcile.test_image_steps import prefetch
 from tests.state.test_apply import SHA, image

@@ -11,7 +11,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmReport
 from blixard.model.subnet import in_turn
 from blixard.model.vm import NicSpec
-from blixard.scheduler.addresses import complete
+from blixard.scheduler.vm.addresses import complete
 from blixard.state.cluster import ClusterState
 from blixard.state.scope import Scope
 from tests.scheduler.test_nics import vm

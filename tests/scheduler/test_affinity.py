@@ -11,10 +11,10 @@ from blixard.model.command import FEATURE_LEVEL, Body, Command, CreateVm
 from blixard.model.errors import Code
 from blixard.model.operation import MigrationWay
 from blixard.model.placement import CordonRecord, PlacementSpec, Strategy
-from blixard.scheduler.moves import Move, choose_target, plan_move
-from blixard.state import vm_table
+from blixard.scheduler.migration.plan import Move, choose_target, plan_move
 from blixard.state.apply import Applied, apply
 from blixard.state.cluster import ClusterState
+from blixard.state.tables import vms as vm_table
 from tests.scheduler.test_placement import cluster, having, new_vm, refusal
 
 

@@ -20,10 +20,10 @@ from blixard.model.vm import DesiredState, DiskSpec, NicSpec, VmSpec, VmState
 from blixard.model.vm_fields import FIELDS
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler.plan import plan
-from blixard.scheduler.vms import Plan, Wish, given_fields
+from blixard.scheduler.vm.update import Plan, Wish, given_fields
 from blixard.security.secretbox import SecretBox
-from blixard.services.drawing import drawn
-from blixard.services.views import vm_text
+from blixard.services.base.generated_values import drawn
+from blixard.services.views.records import vm_text
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
 

@@ -21,7 +21,7 @@ from blixard.model.schedule import (
     RunState,
     ScheduledVm,
 )
-from blixard.scheduler.backup_turns import standing, turns_on
+from blixard.scheduler.backup.due import standing, turns_on
 from blixard.state import codec
 from blixard.state.apply import apply
 from tests.scheduler.test_retention import DAY, HOUR, ms

@@ -15,12 +15,12 @@ from blixard.model.operation import MigrationWay, PlannedWay, StepRecord
 from blixard.model.placement import CordonRecord, PlacementSpec, Strategy
 from blixard.model.record import VmReport
 from blixard.model.vm import Power, VmState
-from blixard.scheduler.balance import EVEN_PERCENT, plan_balance
-from blixard.scheduler.moves import objections
-from blixard.scheduler.placement import why_elsewhere
-from blixard.state import vm_table
-from blixard.state.capacity import load
+from blixard.scheduler.drain.balance import EVEN_PERCENT, plan_balance
+from blixard.scheduler.migration.plan import objections
+from blixard.scheduler.placement.filters import why_elsewhere
 from blixard.state.cluster import ClusterState
+from blixard.state.placement.capacity import load
+from blixard.state.tables import vms as vm_table
 from tests.scheduler import test_placement
 from tests.scheduler.test_placement import having
 from tests.scheduler.test_platform import OLD

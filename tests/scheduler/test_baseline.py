@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.model.platform import GuestCpu
-from blixard.scheduler.baseline import TAKEN_AWAY, common_cpu, common_machine
+from blixard.scheduler.placement.cpu_baseline import TAKEN_AWAY, common_cpu, common_machine
 from tests.support.cpus import cpu, machines
 
 INTEL = ("nehalem", "haswell_without_tsx", "haswell_with_tsx", "cascade_lake")

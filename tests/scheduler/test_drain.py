@@ -10,6 +10,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
+from blixard.hypervisor.fake.domains import FACTS
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import (
@@ -26,13 +27,12 @@ from blixard.model.operation import (
 from blixard.model.placement import CordonRecord, PlacementSpec, RoomRecord
 from blixard.model.requests import Returning
 from blixard.model.vm import Power, VmState
-from blixard.scheduler.balancing import plan_balancing
-from blixard.scheduler.drain import plan_drain
-from blixard.scheduler.returning import plan_return
-from blixard.scheduler.several import Measured, Planned, Terms
-from blixard.state import vm_table
+from blixard.scheduler.drain.balance_plan import plan_balancing
+from blixard.scheduler.drain.batch import Measured, Planned, Terms
+from blixard.scheduler.drain.drain import plan_drain
+from blixard.scheduler.drain.move_back import plan_return
 from blixard.state.cluster import ClusterState
-from blixard.vm.fake.domains import FACTS
+from blixard.state.tables import vms as vm_table
 from tests.scheduler import test_placement
 from tests.scheduler.test_placement import having
 

@@ -8,11 +8,12 @@ from msgspec.structs import replace
 
 from blixard.model.operation import PlannedWay, Unmovable
 from blixard.model.placement import PlacementSpec
-from blixard.scheduler.drain import plan_drain
-from blixard.scheduler.several import Terms
-from blixard.state import capacity, vm_table
-from blixard.state.affinity import why_not_at
+from blixard.scheduler.drain.batch import Terms
+from blixard.scheduler.drain.drain import plan_drain
 from blixard.state.cluster import ClusterState
+from blixard.state.placement import capacity
+from blixard.state.placement.affinity import why_not_at
+from blixard.state.tables import vms as vm_table
 from tests.scheduler.test_drain import cluster, steps
 from tests.scheduler.test_placement import having
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from blixard.model.record import NodeRecord
-from blixard.scheduler.emulated import may_lose_writes
+from blixard.scheduler.migration.emulated import may_lose_writes
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from rpds import HashTrieMap
 
 from blixard.model.operation import MigrationWay, OperationRecord, OperationState, Progress
 from blixard.model.volume import MIB
-from blixard.scheduler.move_time import (
+from blixard.scheduler.migration.estimate import (
     OVERHEAD_SECONDS_MAX,
     Expected,
     expected,

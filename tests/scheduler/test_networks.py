@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from blixard.model import command as c
 from blixard.model.record import NodeRecord
 from blixard.model.vm import NicSpec
-from blixard.scheduler.networks import Verdict, between, taken_at
+from blixard.scheduler.migration.networks import Verdict, between, taken_at
 from tests.scheduler.test_nics import vm
 from tests.state.test_addresses import BASE, A, B, X, at, on_nat, run
 

@@ -10,7 +10,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
 from blixard.model.record import ImageRecord, NodeRecord, VmRecord
 from blixard.model.vm import NicSpec, VmSpec
-from blixard.scheduler.nics import check, complete
+from blixard.scheduler.vm.nics import check, complete
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
 

@@ -16,12 +16,12 @@ from blixard.model.placement import CordonRecord, PlacementRules, Strategy
 from blixard.model.record import ImageRecord, NodeRecord, VmRecord, VmReport
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmState
 from blixard.model.volume import VolumeRecord
-from blixard.scheduler.disks import why_not_fetched
+from blixard.scheduler.placement.scores import ranked
 from blixard.scheduler.plan import plan
-from blixard.scheduler.ranking import ranked
-from blixard.scheduler.vms import Wish, given_fields
-from blixard.state import vm_table
+from blixard.scheduler.vm.disks import why_not_fetched
+from blixard.scheduler.vm.update import Wish, given_fields
 from blixard.state.cluster import ClusterState
+from blixard.state.tables import vms as vm_table
 
 GIB = 2**30
 

@@ -16,8 +16,8 @@ from blixard.model.image import ImageFormat
 from blixard.model.platform import NO_BOOT_ROM, Platform, PlatformWish
 from blixard.model.record import NodeRecord, VmRecord, VmReport
 from blixard.model.vm import VmSpec
-from blixard.reconcile.domain import guest_platform
-from blixard.scheduler import platform as platforms
+from blixard.reconcile.vm.domain import guest_platform
+from blixard.scheduler.placement import platform as platforms
 from blixard.state.cluster import ClusterState
 from tests.support.cpus import cpu, machines
 

@@ -12,17 +12,17 @@ from blixard.model.record import VmReport
 from blixard.model.requests import Returning
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import VmState
-from blixard.scheduler import replica_warnings
-from blixard.scheduler.balancing import plan_balancing
-from blixard.scheduler.drain import plan_drain
-from blixard.scheduler.moves import Move, plan_move
-from blixard.scheduler.returning import plan_return
-from blixard.scheduler.several import Terms
-from blixard.services.last_copies import check_before_leaving
-from blixard.services.protection import protection
-from blixard.state import vm_table
+from blixard.scheduler.drain.balance_plan import plan_balancing
+from blixard.scheduler.drain.batch import Terms
+from blixard.scheduler.drain.drain import plan_drain
+from blixard.scheduler.drain.move_back import plan_return
+from blixard.scheduler.migration.plan import Move, plan_move
+from blixard.scheduler.placement import replica_warnings
+from blixard.services.replication.last_copies import check_before_leaving
+from blixard.services.views.replication import protection
 from blixard.state.cluster import ClusterState
 from blixard.state.scope import Scope
+from blixard.state.tables import vms as vm_table
 from tests.state.test_operations import VM, refused, told
 from tests.state.test_vm_recoveries import (
     NEWER,

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, tzinfo
 from zoneinfo import ZoneInfo
 
 from blixard.model.schedule import Retention
-from blixard.scheduler.retention import Dated, kept
+from blixard.scheduler.backup.retention import Dated, kept
 
 HOUR, DAY = 3_600_000, 86_400_000
 

@@ -12,11 +12,13 @@ from blixard.model.placement import CordonRecord, PlacementSpec, RoomRecord
 from blixard.model.record import VmRecord
 from blixard.model.standby import Protect, StandbyRecord
 from blixard.model.volume import MIB
-from blixard.reconcile.images import wants
-from blixard.scheduler.standbys import SILENT_MS, holders, remark
-from blixard.state import capacity, standbys, vm_table
+from blixard.reconcile.images.plan import wants
+from blixard.scheduler.replication.targets import SILENT_MS, holders, remark
 from blixard.state.cluster import ClusterState
-from blixard.state.replicas import why_kept
+from blixard.state.images.replicas import why_kept
+from blixard.state.placement import capacity
+from blixard.state.replication import replicas as standbys
+from blixard.state.tables import vms as vm_table
 from tests.scheduler.test_placement import cluster, having
 
 NOW = 10 * SILENT_MS

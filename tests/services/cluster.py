@@ -13,14 +13,14 @@ from msgspec.structs import replace as changed
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core.messages import ConfChange, ConfState
 from blixard.consensus.raft.membership import Following, Standing
-from blixard.daemon.timekeeping import unix_ms
+from blixard.daemon.cluster.timekeeping import unix_ms
+from blixard.hypervisor.host.layout import Layout
 from blixard.model import command as c
 from blixard.model.member import MemberRole
 from blixard.model.record import Outcome
 from blixard.security.audit.trail import Trail
 from blixard.services.pipeline import Pipeline
 from blixard.services.routing import Router
-from blixard.vm.layout import Layout
 from tests.support.node import InProcessNode
 from tests.transport.grpc.peer.rig import Net, Node
 

@@ -14,8 +14,8 @@ CONTENT = b"boot" * 1024
 
 @pytest.fixture(autouse=True)
 def quick_retries(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("blixard.reconcile.worker.RETRY_SECONDS", (0.01, 0.02))
-    monkeypatch.setattr("blixard.reconcile.volume_loop.RETRY_SECONDS", (0.01, 0.02))
+    monkeypatch.setattr("blixard.reconcile.vm.worker.RETRY_SECONDS", (0.01, 0.02))
+    monkeypatch.setattr("blixard.reconcile.volumes.loop.RETRY_SECONDS", (0.01, 0.02))
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.vm import DesiredState, NicSpec, VmSpec, WaitCondition
 from blixard.scheduler.plan import plan
-from blixard.scheduler.vms import Wish
+from blixard.scheduler.vm.update import Wish
 from tests.services.test_vm_archive import exported, imported
 from tests.support.node import InProcessNode
 

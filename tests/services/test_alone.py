@@ -37,8 +37,8 @@ class Voters:
 
 @pytest.fixture
 async def voters(node: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Voters]:
-    monkeypatch.setattr("blixard.reconcile.lone_starts.RETRY_SECONDS", 0.01)
-    monkeypatch.setattr("blixard.reconcile.worker.RETRY_SECONDS", (0.01, 0.02))
+    monkeypatch.setattr("blixard.reconcile.host.start_without_quorum.RETRY_SECONDS", 0.01)
+    monkeypatch.setattr("blixard.reconcile.vm.worker.RETRY_SECONDS", (0.01, 0.02))
     await node.apply(image="tiny")
     await node.until(lambda: node.vm("web1").report.state is VmState.STOPPED)
     yield Voters(node, monkeypatch)

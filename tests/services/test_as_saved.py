@@ -10,7 +10,7 @@ import typer
 import yaml
 from msgspec.structs import replace
 
-from blixard.cli.values import text_file
+from blixard.cli.base.values import text_file
 from blixard.config.loader import ConfigError, load
 from blixard.model import governing_requests as g
 from blixard.model import requests as r

@@ -11,10 +11,10 @@ import yaml
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.hypervisor.contract.backend import Domain, Proceed
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import DesiredState, NicSpec, Power, VmSpec, VmState, WaitCondition
-from blixard.vm.backend import Domain, Proceed
 from tests.support.node import InProcessNode
 
 W = WaitCondition
@@ -240,7 +240,7 @@ async def test_the_end_of_the_daemon_ends_the_copy_and_its_start_makes_it(
 async def test_progress_is_told(
     node: InProcessNode, gate: Gate, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("blixard.reconcile.cloning.PROGRESS_SECONDS", 0.0)
+    monkeypatch.setattr("blixard.reconcile.vm.clone.PROGRESS_SECONDS", 0.0)
     await a_source(node)
     await node.call("VmService/CloneVm", clone())
     await node.until(lambda: "copying the disk of web1: 50 %" in node.vm("web2").report.message)

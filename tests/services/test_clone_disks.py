@@ -11,6 +11,8 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.hypervisor.contract.backend import Domain, Proceed
+from blixard.hypervisor.contract.clone_source import Original
 from blixard.model import command as c
 from blixard.model import governing_requests as g
 from blixard.model import requests as r
@@ -18,12 +20,10 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts, QuotaRecord
 from blixard.model.vm import DesiredState, DiskSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.model.volume import VolumeState
-from blixard.scheduler.clones import copy_name
 from blixard.scheduler.plan import plan
-from blixard.scheduler.vms import Wish
-from blixard.state.operations import why_not_moved
-from blixard.vm.backend import Domain, Proceed
-from blixard.vm.original import Original
+from blixard.scheduler.vm.clones import copy_name
+from blixard.scheduler.vm.update import Wish
+from blixard.state.migration.operations import why_not_moved
 from tests.support.node import InProcessNode
 
 W = WaitCondition

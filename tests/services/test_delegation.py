@@ -21,8 +21,8 @@ from blixard.schema.methods import BY_KEY, METHODS, Kind
 from blixard.security import tokens
 from blixard.security.policy import DELEGABLE
 from blixard.security.principal import Principal
-from blixard.services import delegation
-from blixard.services.call import Call
+from blixard.services.access import delegation
+from blixard.services.base.call import Call
 from tests.services.cluster import pair
 from tests.support.node import InProcessNode
 

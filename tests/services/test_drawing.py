@@ -14,7 +14,7 @@ from blixard.model.secret import user_data_of
 from blixard.model.vm import VmSpec
 from blixard.model.volume import VolumeRecord
 from blixard.security.secretbox import SecretBox
-from blixard.services.drawing import drawn
+from blixard.services.base.generated_values import drawn
 
 BOX = SecretBox(bytes(32))
 VM = VmRecord(

@@ -8,7 +8,7 @@ from contextlib import aclosing
 
 import pytest
 
-from blixard.images.reading import DATA_BYTES, SCAN_BYTES
+from blixard.images.blobs.read import DATA_BYTES, SCAN_BYTES
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code

@@ -143,7 +143,7 @@ async def test_a_setting_opens_what_it_names_alone(empty: InProcessNode) -> None
 async def test_progress_is_told_and_a_caller_that_leaves_ends_the_fetch(
     empty: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("blixard.services.importing.PROGRESS_SECONDS", 0.001)
+    monkeypatch.setattr("blixard.services.images.progress.PROGRESS_SECONDS", 0.001)
 
     async def stuck(asked: Asked, writer: asyncio.StreamWriter) -> None:
         writer.write(head("200 OK", f"Content-Length: {len(CONTENT)}") + CONTENT[:1000])

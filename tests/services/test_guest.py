@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
+from blixard.hypervisor.contract.agent import ARGUMENTS_BYTES_MAX, STDIN_BYTES_MAX
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import DesiredState, WaitCondition
-from blixard.services.guest_checks import PATH_BYTES_MAX
-from blixard.vm.agent import ARGUMENTS_BYTES_MAX, STDIN_BYTES_MAX
+from blixard.services.validation.guest import PATH_BYTES_MAX
 from tests.services.test_audit import verified, vm_events
 from tests.support.node import InProcessNode, pieces
 from tests.support.tasks import begin

@@ -15,7 +15,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.vm import DesiredState, DiskSpec, Firmware, Graphics, VmSpec, WaitCondition
 from blixard.model.vm_fields import BY_NAME
-from blixard.scheduler.spec_checks import check_known_to_all
+from blixard.scheduler.vm.spec_checks import check_known_to_all
 from tests.support.node import InProcessNode
 
 W = WaitCondition

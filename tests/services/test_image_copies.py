@@ -18,7 +18,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Image, ImageRules, Placing
 from blixard.model.record import NodeRecord
 from blixard.model.transfer import Priority, TransferPhase
-from blixard.services import image_transfers
+from blixard.services.images import transfers as image_transfers
 from tests.services.conftest import CONTENT
 from tests.support.image_nodes import ImageNode, image_nodes
 from tests.support.node import InProcessNode

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from blixard.daemon import description
+from blixard.daemon.host import node_report
 from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
@@ -183,8 +183,8 @@ async def test_a_sha512_is_learned_of_an_image_that_is_there(
 async def test_a_bomb_is_refused_at_its_limit(
     empty: InProcessNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, packer: str
 ) -> None:
-    monkeypatch.setattr("blixard.images.preparing.GROWN_BYTES_FREE", 2 << 20)
-    monkeypatch.setattr("blixard.images.preparing.GROWTH_MAX", 10)
+    monkeypatch.setattr("blixard.images.importing.prepare.GROWN_BYTES_FREE", 2 << 20)
+    monkeypatch.setattr("blixard.images.importing.prepare.GROWTH_MAX", 10)
     shell(tmp_path, f"head -c 3M /dev/zero | {packer} > bomb")
     assert "unpacks to more than 2.0 MiB" in await result(empty, "upload", tmp_path / "bomb")
 
@@ -192,7 +192,7 @@ async def test_a_bomb_is_refused_at_its_limit(
 async def test_older_members_hear_of_no_source(
     tmp_path: Path, files: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in (c, description):
+    for module in (c, node_report):
         monkeypatch.setattr(module, "FEATURE_LEVEL", c.SOURCE_LEVEL - 1)
     node = InProcessNode(tmp_path)
     await node.start()

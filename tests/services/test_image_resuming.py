@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from blixard.images.published import Published
-from blixard.images.publishing import publish
-from blixard.images.stored import StoredImage
+from blixard.images.blobs.publish import publish
+from blixard.images.blobs.stored import StoredImage
+from blixard.images.importing.checksums import Published
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.security.policy import Role
@@ -119,7 +119,7 @@ async def test_an_image_that_was_stored_at_the_last_moment_is_not_kept_to_be_wri
         loop.call_soon_threadsafe(task.cancel)
         return publish(*arguments)
 
-    monkeypatch.setattr("blixard.images.partial.publish", cancelled_meanwhile)
+    monkeypatch.setattr("blixard.images.importing.partial.publish", cancelled_meanwhile)
     upload = await empty.images.begin(size=len(CONTENT), published=Published(keep_as="key"))
     await upload.write(CONTENT)
     task = loop.create_task(upload.commit())

@@ -193,7 +193,7 @@ async def test_too_large_a_disk_is_refused_before_its_bytes(node: InProcessNode)
 async def test_sharing_a_file_tells_how_far_it_is(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("blixard.services.importing.PROGRESS_SECONDS", 0.0)
+    monkeypatch.setattr("blixard.services.images.progress.PROGRESS_SECONDS", 0.0)
     (node.import_dir / "a.raw").write_bytes(b"shared" * 2_000_000)
     items = await share(node, node.import_dir / "a.raw")
     phases = [item.phase for item in items]

@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 
 from blixard.client.machine_body import body_of
-from blixard.machines.tar_headers import MEMBERS_MAX
+from blixard.foreign_vms.tar_headers import MEMBERS_MAX
 from blixard.model import requests as r
 from blixard.model.errors import Code
 from blixard.model.vm_archive import BLOCK_BYTES

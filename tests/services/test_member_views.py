@@ -9,8 +9,8 @@ from blixard.consensus.core.messages import ConfState
 from blixard.consensus.raft.membership import Following, Standing
 from blixard.model.cluster import MemberState
 from blixard.model.member import MemberRecord, MemberRole
-from blixard.reconcile.clocks import Clocks
-from blixard.services.member_views import member_views
+from blixard.reconcile.cluster.clock_skew import Clocks
+from blixard.services.views.members import member_views
 from blixard.state.cluster import ClusterState
 
 COMMIT = 1_000_000

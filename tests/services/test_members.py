@@ -13,7 +13,7 @@ from blixard.model import requests as r
 from blixard.model.cluster import MemberState, Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRole
-from blixard.state.backup import pack, unpack
+from blixard.state.nodes.state_backup import pack, unpack
 from tests.support.memory_members import MemoryMember
 from tests.support.node import InProcessNode
 
@@ -94,7 +94,7 @@ async def test_a_refused_removal_leaves_the_vote(node: InProcessNode) -> None:
 async def test_a_vote_that_the_others_need_stays(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("blixard.services.members.HEARING_SECONDS", 0.2)
+    monkeypatch.setattr("blixard.services.cluster.members.HEARING_SECONDS", 0.2)
     await node.join(2, VOTER)
     await node.join(3, VOTER)
     node.log.down = {3}

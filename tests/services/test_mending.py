@@ -12,7 +12,7 @@ import pytest
 from blixard.model import requests as r
 from blixard.model.image import ImageRules
 from blixard.model.transfer import Priority
-from blixard.services.image_health import ImageHealth
+from blixard.services.base.image_health import ImageHealth
 from tests.services.conftest import CONTENT
 from tests.services.test_audit import events
 from tests.support.image_nodes import ImageNode, image_nodes

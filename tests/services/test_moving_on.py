@@ -16,14 +16,14 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Graphics
 from blixard.schema.methods import method
 from blixard.security.identity import local
-from blixard.services import departures
-from blixard.services.call import Call
-from blixard.services.console import read_console
-from blixard.services.console_session import Consoles
-from blixard.services.core import Core, Request
-from blixard.services.departures import minding_moves
-from blixard.services.display_session import converse
-from blixard.services.moving_on import moving_on
+from blixard.services.base.call import Call
+from blixard.services.base.context import Core, Request
+from blixard.services.guest import migrated_sessions
+from blixard.services.guest.console import read_console
+from blixard.services.guest.console_handoff import moving_on
+from blixard.services.guest.console_session import Consoles
+from blixard.services.guest.display_session import converse
+from blixard.services.guest.migrated_sessions import minding_moves
 from blixard.state.cluster import ClusterState
 from tests.support.hosts_in_memory import Host, Hosts
 from tests.support.tasks import begin
@@ -200,7 +200,7 @@ async def test_nobody_waits_for_the_end_of_a_long_move(
     hosts["n1"].backend._stage_seconds = 0.5
     key = hosts.move("web1", "n2")
     await hosts.until(lambda: hosts.state.operations[key].sending is True)
-    monkeypatch.setattr(departures, "DECIDED_SECONDS", 0.0)
+    monkeypatch.setattr(migrated_sessions, "DECIDED_SECONDS", 0.0)
     broken = BlixardError(Code.FAILED_PRECONDITION, "no agent is connected", field="agent")
     with pytest.raises(BlixardError) as caught:
         async with minding_moves(cast("Core", Parts(hosts["n1"])), vm, "nobody knows"):

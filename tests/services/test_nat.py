@@ -16,9 +16,9 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.forward import Forward
 from blixard.model.vm import DesiredState, NicSpec, VmSpec, WaitCondition
-from blixard.reconcile import nat_loop
+from blixard.reconcile.host import nat_loop
 from blixard.scheduler.plan import plan
-from blixard.scheduler.vms import Wish
+from blixard.scheduler.vm.update import Wish
 from blixard.schema import convert
 from tests.support.engines import free_ports
 from tests.support.node import InProcessNode

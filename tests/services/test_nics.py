@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from blixard.daemon import description
+from blixard.daemon.host import node_report
 from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
@@ -173,7 +173,7 @@ async def test_guests_of_before_keep_their_addresses(
 ) -> None:
     node = InProcessNode(tmp_path)
     with monkeypatch.context() as older:
-        for module in (c, description):
+        for module in (c, node_report):
             older.setattr(module, "FEATURE_LEVEL", c.ADDRESSES_LEVEL - 1)
         await node.start()
         await node.upload(b"tiny" * 128)

@@ -10,6 +10,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from blixard.hypervisor.contract.migration import unresponsive
+from blixard.hypervisor.fake.migration import FakeMigration
 from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.base import Value
@@ -18,9 +20,7 @@ from blixard.model.operation import MigrationWay, PlannedWay, Unmovable
 from blixard.model.operation import OperationState as S
 from blixard.model.placement import RoomRecord
 from blixard.model.vm import DesiredState, DiskSpec, WaitCondition
-from blixard.services.operation_forecast import forecast, look
-from blixard.vm.fake.migration import FakeMigration
-from blixard.vm.migrating import unresponsive
+from blixard.services.migration.estimate import forecast, look
 from tests.support.moves import advance, begin, operation
 from tests.support.node import InProcessNode
 

@@ -16,7 +16,7 @@ from blixard.model.operation import (
     StepRecord,
     StepState,
 )
-from blixard.services.operation_views import view
+from blixard.services.views.operations import view
 from blixard.state.cluster import ClusterState
 
 MIB = 1 << 20

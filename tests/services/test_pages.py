@@ -12,7 +12,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.older_form import older_form
 from blixard.schema.methods import METHODS
-from blixard.services.pages import page
+from blixard.services.base.pages import page
 from tests.support.node import InProcessNode
 
 PAGED = [method for method in METHODS if "page_token" in method.request.__struct_fields__]

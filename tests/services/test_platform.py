@@ -8,7 +8,7 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.daemon import description
+from blixard.daemon.host import node_report
 from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.cluster import Role
@@ -100,7 +100,7 @@ async def test_two_first_vms_have_one_platform(node: InProcessNode) -> None:
 async def test_in_a_cluster_with_older_members_vms_are_made_as_before(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module in (c, description):
+    for module in (c, node_report):
         monkeypatch.setattr(module, "FEATURE_LEVEL", c.PLATFORM_LEVEL - 1)
     node = InProcessNode(tmp_path)
     await node.start()

@@ -18,7 +18,7 @@ from blixard.schema.methods import BY_KEY
 from blixard.security import tokens
 from blixard.security.principal import Principal
 from blixard.security.rates import Rates
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from tests.services.cluster import pair
 from tests.support.node import InProcessNode
 

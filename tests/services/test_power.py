@@ -7,10 +7,10 @@ import asyncio
 import pytest
 import yaml
 
+from blixard.hypervisor.contract.backend import Event
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import DesiredState, Power, VmState, WaitCondition
-from blixard.vm.backend import Event
 from tests.support.node import InProcessNode
 
 W = WaitCondition

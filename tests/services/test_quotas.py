@@ -15,7 +15,8 @@ from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts
 from blixard.model.vm import DesiredState, DiskSpec, Power, SnapshotState, WaitCondition
-from blixard.state import codec, quotas
+from blixard.state import codec
+from blixard.state.access import quotas
 from blixard.state.apply import apply
 from tests.support.node import InProcessNode
 

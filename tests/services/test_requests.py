@@ -11,7 +11,7 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.daemon.timekeeping import steady_seconds
+from blixard.daemon.cluster.timekeeping import steady_seconds
 from blixard.model import command as c
 from blixard.model import governing_requests as g
 from blixard.model import requests as r

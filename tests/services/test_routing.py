@@ -18,7 +18,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.platform import PlatformWish
 from blixard.model.vm import Autostart, DesiredState, NicSpec, Power, VmSpec, WaitCondition
 from blixard.schema.methods import Effect
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.services.routing import Router
 from tests.services.cluster import Pair, pair
 from tests.support.node import InProcessNode

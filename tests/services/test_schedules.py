@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from blixard.hypervisor.fake import content
 from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.cluster import Role
@@ -23,11 +24,10 @@ from blixard.model.schedule import (
     ScheduledVm,
 )
 from blixard.model.vm import WaitCondition
-from blixard.reconcile.schedule_loop import ScheduleLoop
-from blixard.scheduler.backup_ownership import took
-from blixard.services import scheduled_backups
-from blixard.state.schedules import run_of
-from blixard.vm.fake import content
+from blixard.reconcile.backup.schedule_loop import ScheduleLoop
+from blixard.scheduler.backup.ownership import took
+from blixard.services.backup import scheduled_runs
+from blixard.state.backup.schedules import run_of
 from tests.support.node import OUTER, ROLES, InProcessNode
 from tests.support.vm_backups import back_up, disk, init, limit_backups, listed, store_of
 
@@ -38,8 +38,8 @@ ACME: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme",)}
 @pytest.fixture(autouse=True)
 async def furnished(node: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """A store, and the VM web1."""
-    monkeypatch.setattr("blixard.reconcile.schedule_loop.LOOK_SECONDS", 0.05)
-    monkeypatch.setattr("blixard.reconcile.schedule_loop.LEAST_SECONDS", 0.01)
+    monkeypatch.setattr("blixard.reconcile.backup.schedule_loop.LOOK_SECONDS", 0.05)
+    monkeypatch.setattr("blixard.reconcile.backup.schedule_loop.LEAST_SECONDS", 0.01)
     await init(node)
     await make(node, "web1")
 
@@ -143,13 +143,13 @@ async def test_a_failure_is_seen_and_counted_until_it_is_mended(node: InProcessN
 async def test_a_node_takes_two_at_a_time(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    names, gate, take = ("web1", "web2", "web3"), asyncio.Event(), scheduled_backups.take_backup
+    names, gate, take = ("web1", "web2", "web3"), asyncio.Event(), scheduled_runs.take_backup
 
     async def held(*arguments: Any, **more: Any) -> Any:
         await gate.wait()
         return await take(*arguments, **more)
 
-    monkeypatch.setattr(scheduled_backups, "take_backup", held)
+    monkeypatch.setattr(scheduled_runs, "take_backup", held)
     for name in names[1:]:
         await make(node, name)
     await put(node, all_vms=True, every_seconds=3600)

@@ -16,7 +16,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.record import TokenRecord
 from blixard.security import tokens
 from blixard.security.principal import Principal
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from tests.support.node import InProcessNode
 from tests.support.tasks import begin
 

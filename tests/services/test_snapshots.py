@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from blixard.hypervisor.contract.backend import DomainState, Event, Observation
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.snapshot import SNAPSHOTS_MAX, SnapshotRecord
 from blixard.model.vm import DesiredState, Power, SnapshotState, VmState, WaitCondition
-from blixard.vm.backend import DomainState, Event, Observation
 from tests.support.node import InProcessNode
 
 W = WaitCondition

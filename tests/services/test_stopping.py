@@ -10,7 +10,7 @@ import pytest
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import WaitCondition
-from blixard.services.stopping import Stopping
+from blixard.services.shutdown import Stopping
 from tests.support.node import InProcessNode
 from tests.support.tasks import begin
 

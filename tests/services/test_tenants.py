@@ -15,8 +15,8 @@ from blixard.model.image import Placing
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY, Kind
 from blixard.security.identity import local
-from blixard.services.about import named, resources
-from blixard.services.call import Call
+from blixard.services.base.call import Call
+from blixard.services.base.resources import named, resources
 from blixard.state import codec
 from blixard.state.cluster import ClusterState
 from tests.services.conftest import CONTENT

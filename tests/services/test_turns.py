@@ -12,7 +12,7 @@ from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.schema.methods import Effect
-from blixard.services.turns import AT_ONCE
+from blixard.services.fair_queue import AT_ONCE
 from tests.services.cluster import Pair, pair
 from tests.support.node import InProcessNode
 from tests.support.tasks import begin

@@ -7,7 +7,7 @@ import pytest
 from blixard.consensus.ports import OutcomeUnknown
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError
-from blixard.services.core import UNKNOWN_MAX
+from blixard.services.base.context import UNKNOWN_MAX
 from tests.support.node import InProcessNode
 
 

@@ -6,8 +6,8 @@ import pytest
 import yaml
 
 from blixard.model.vm import DiskSpec, Firmware, NicSpec, Power, VmSpec
-from blixard.scheduler.vms import Declared
-from blixard.services.views import vm_text
+from blixard.scheduler.vm.update import Declared
+from blixard.services.views.records import vm_text
 
 FULL = VmSpec(
     name="web-1",

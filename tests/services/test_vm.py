@@ -15,7 +15,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.record import Outcome
 from blixard.model.vm import DesiredState, NicSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.security.secretbox import open_box
-from blixard.services.core import Decision, Request
+from blixard.services.base.context import Decision, Request
 from blixard.state.cluster import ClusterState
 from tests.services.conftest import CONTENT
 from tests.support.node import InProcessNode

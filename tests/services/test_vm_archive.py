@@ -16,12 +16,12 @@ from typing import Any
 import pytest
 from msgspec import UNSET
 
+from blixard.hypervisor.contract.backend import Proceed
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
 from blixard.model.vm import DesiredState, NicSpec, Power, WaitCondition
-from blixard.vm.backend import Proceed
 from tests.support.archives import packed, summed, whole
 from tests.support.node import InProcessNode, pieces
 

@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 import yaml
 
+from blixard.hypervisor.contract.backend import Domain
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
 from blixard.model.vm import DesiredState, DiskSpec, VmState, WaitCondition
 from blixard.model.volume import Volume, VolumeState
-from blixard.vm.backend import Domain
 from tests.support.node import InProcessNode
 
 W = WaitCondition

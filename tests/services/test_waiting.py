@@ -12,7 +12,7 @@ import pytest
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import DesiredState, VmState, WaitCondition
-from blixard.services.console import LineSearch, enter_watch
+from blixard.services.guest.console import LineSearch, enter_watch
 from tests.support.node import InProcessNode
 
 W = WaitCondition
@@ -124,7 +124,7 @@ async def test_a_line_written_before_the_watch_begins_is_found(
             file.write("in between\n")
         return await enter_watch(stack, directory)
 
-    monkeypatch.setattr("blixard.services.waiting.enter_watch", late)
+    monkeypatch.setattr("blixard.services.vm.wait.enter_watch", late)
     reply = await node.wait("web1", W.CONSOLE, text="in between", seconds=5)
     assert reply.console_line == "in between"
 

@@ -7,8 +7,8 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.services import yaml_text
-from blixard.services.yaml_text import dump
+from blixard.services.base import yaml_text
+from blixard.services.base.yaml_text import dump
 
 WORDS = st.one_of(
     st.text(max_size=12),

@@ -13,13 +13,13 @@ from rpds import HashTrieMap
 
 from blixard.model import command as c
 from blixard.model.operation import OperationRecord, OperationState
-from blixard.reconcile import vm_recovery
-from blixard.reconcile.migrations import Step
+from blixard.reconcile.migration.plan import Step
+from blixard.reconcile.vm import promote_replica
 from blixard.state import apply as rules
-from blixard.state import operations
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
-from blixard.state.operations import Step as Ruled
+from blixard.state.migration import operations
+from blixard.state.migration.operations import Step as Ruled
 from tests.sim.moves import daemons, people, programs
 from tests.sim.moves.cluster import States
 from tests.sim.moves.daemons import Daemons
@@ -203,7 +203,7 @@ MOVE_DEFECTS = (
     ),
     MoveDefect(
         "copy_does_not_wait_for_its_place",
-        ((vm_recovery, "has_to_wait", lambda state, uuid, node: False),),
+        ((promote_replica, "has_to_wait", lambda state, uuid, node: False),),
         left=Left(all=3, recoveries=1, dark=1, moves=1),
     ),
 )

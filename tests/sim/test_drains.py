@@ -9,9 +9,10 @@ from msgspec.structs import replace
 
 from blixard.model.operation import OperationRecord, StepRecord, StepState
 from blixard.model.record import VmRecord
-from blixard.reconcile import plan_steps, plan_turn
-from blixard.state import plans
+from blixard.reconcile.drain import plan as plan_turn
+from blixard.reconcile.drain import steps as plan_steps
 from blixard.state.cluster import ClusterState
+from blixard.state.migration import drain as plans
 from tests.sim.drains.__main__ import drains
 
 

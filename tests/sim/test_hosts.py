@@ -7,8 +7,8 @@ from unittest.mock import patch
 import pytest
 
 from blixard.model.errors import BlixardError
-from blixard.reconcile import deadline_loop
-from blixard.reconcile.departing import Departure
+from blixard.reconcile.drain import deadline_loop
+from blixard.reconcile.migration.source import Departure
 from tests.sim.hosts.__main__ import main
 from tests.sim.hosts.run import LOSS_EVERY, run
 

@@ -46,11 +46,11 @@ from blixard.model.schedule import BackupScheduleSpec, BeginRun, DropSchedule, E
 from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.model.volume import VolumeReport
-from blixard.reconcile.migration_loop import MigrationLoop
-from blixard.reconcile.schedule_loop import ScheduleLoop
+from blixard.reconcile.backup.schedule_loop import ScheduleLoop
+from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.state import codec
 from blixard.state.machine import StateMachine
-from blixard.state.plans import to_leave, under_way
+from blixard.state.migration.drain import to_leave, under_way
 from tests.services.conftest import CONTENT
 from tests.services.test_requests import BODY, REQUESTS, perform, prepare
 from tests.state.test_recorded_history import code_of

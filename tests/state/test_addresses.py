@@ -10,10 +10,12 @@ from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.record import NodeRecord, Outcome, VmRecord
 from blixard.model.vm import NicSpec
-from blixard.state import addresses, codec, vm_table
+from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
-from blixard.state.losses import without
+from blixard.state.nodes.removal import without
+from blixard.state.tables import vms as vm_table
+from blixard.state.vm import addresses
 from tests.scheduler.test_nics import IMAGE, vm
 
 A, B, C = (f"52:54:00:00:00:0{at}" for at in (1, 2, 3))

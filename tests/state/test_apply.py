@@ -24,11 +24,12 @@ from blixard.model.record import (
     VmReport,
 )
 from blixard.model.vm import NicSpec, Power, PowerAction, VmSpec, VmState
-from blixard.state import codec, vm_table
+from blixard.state import codec
 from blixard.state.apply import UnknownLevel, apply
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
 from blixard.state.results import FORGOTTEN_FROM_LEVEL, FUTURE_SLACK_MS, taken_from_ms
+from blixard.state.tables import vms as vm_table
 
 SHA = "ab" * 32
 WINDOW_MS = 1000

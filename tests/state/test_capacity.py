@@ -23,9 +23,9 @@ from blixard.model.placement import NodeLoad, PlacementRules, RoomRecord
 from blixard.model.record import ImageRecord, NodeRecord, Outcome, VmRecord, VmReport
 from blixard.model.taken import QEMU_MIB
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec, VmState
-from blixard.state import capacity
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
+from blixard.state.placement import capacity
 
 S = OperationState
 SHA = "ab" * 32

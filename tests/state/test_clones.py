@@ -13,8 +13,8 @@ from blixard.model.record import ImageRecord, NodeRecord, VmRecord, VmReport
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.state import codec
 from blixard.state.apply import apply
-from blixard.state.clones import why_not_cloned
 from blixard.state.cluster import ClusterState
+from blixard.state.vm.clones import why_not_cloned
 
 SHA = "ab" * 32
 OFF = VmReport(state=VmState.STOPPED)

@@ -7,7 +7,7 @@ import typing
 from blixard.model import command as c
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
-from blixard.state.levels import why_not_yet
+from blixard.state.feature_levels import why_not_yet
 
 
 def test_each_command_has_its_row() -> None:

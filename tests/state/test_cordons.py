@@ -9,6 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
+from blixard.hypervisor.fake.domains import FACTS
 from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.image import ImageFormat
@@ -18,8 +19,7 @@ from blixard.model.record import ImageRecord, NodeRecord, VmRecord, VmReport
 from blixard.model.snapshot import SnapshotRecord, SnapshotState
 from blixard.model.vm import Power, PowerAction, VmSpec, VmState
 from blixard.state.cluster import ClusterState
-from blixard.state.plans import node_state
-from blixard.vm.fake.domains import FACTS
+from blixard.state.migration.drain import node_state
 from tests.state.test_operations import refused, told
 
 SHA = "ab" * 32

@@ -9,9 +9,9 @@ from blixard.model import command as c
 from blixard.model.cluster import Role
 from blixard.model.member import EnrolmentRecord, MemberRole
 from blixard.model.record import TokenRecord
+from blixard.state.access.tokens import ENDED_KEPT_MS
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
-from blixard.state.tokens import ENDED_KEPT_MS
 
 LEVEL = c.FORGETTING_LEVEL
 

@@ -12,9 +12,9 @@ from blixard.model.record import Restoring, VmReport
 from blixard.model.snapshot import SnapshotRecord
 from blixard.model.vm import VmState
 from blixard.model.volume import VolumeRecord
-from blixard.scheduler import restores
-from blixard.services.actions import actions
-from blixard.services.fencing import Fence
+from blixard.scheduler.backup import restores
+from blixard.services.authz.actions import actions
+from blixard.services.backup.fencing import Fence
 from blixard.state.cluster import ClusterState
 from tests.state.test_operations import TO_TARGET, VM, S, begin, led, refused, step, told
 from tests.state.test_vm_recoveries import NEWER, SILENT, state, with_vm

@@ -9,7 +9,7 @@ from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.record import NodeRecord, Outcome
 from blixard.model.vm import VmState
-from blixard.services import views
+from blixard.services.views import records as views
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState

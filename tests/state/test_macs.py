@@ -9,7 +9,7 @@ from rpds import HashTrieMap
 
 from blixard.model.errors import Code
 from blixard.model.vm import NicSpec
-from blixard.state import macs
+from blixard.state.indexes import macs
 from blixard.state.outcome import Refused
 
 A, B = "52:54:00:00:00:01", "52:54:00:00:00:02"

@@ -16,9 +16,9 @@ from blixard.model.operation import MigrationWay, OperationKind, OperationRecord
 from blixard.model.record import ImageRecord, NodeRecord, Outcome, VmRecord, VmReport
 from blixard.model.vm import DiskSpec, Power, VmSpec, VmState
 from blixard.model.volume import VolumeRecord
-from blixard.state import operation_table
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
+from blixard.state.tables import operations as operation_table
 
 S = OperationState
 SHA = "ab" * 32

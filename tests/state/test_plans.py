@@ -21,11 +21,11 @@ from blixard.model.operation import (
     StepState,
 )
 from blixard.model.vm import Power
-from blixard.services.views import status
-from blixard.state import operation_table
+from blixard.services.views.records import status
 from blixard.state.apply import apply
 from blixard.state.audit import describe
 from blixard.state.cluster import ClusterState
+from blixard.state.tables import operations as operation_table
 from tests.state.test_cordons import cluster, ordered, record
 from tests.state.test_operations import refused, told
 

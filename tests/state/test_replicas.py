@@ -16,7 +16,7 @@ from blixard.model.vm import Power
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
-from blixard.state.replicas import selects
+from blixard.state.images.replicas import selects
 from tests.state.test_apply import SHA, WINDOW_MS, image, vm
 
 NODES = ("n1", "n2", "n3")

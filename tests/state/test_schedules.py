@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from blixard.model.schedule import BackupScheduleSpec, BeginRun, DropSchedule, PutSchedule
-from blixard.state import losses
+from blixard.state.nodes import removal
 from tests.state.test_cordons import cluster, record
 from tests.state.test_operations import told
 
@@ -22,5 +22,5 @@ def test_a_schedule_outlives_a_vm_that_was_removed_with_its_node(
 ) -> None:
     state = told(cluster(record("a", node="n2")), PutSchedule(spec=SPEC))
     run = BeginRun(schedule="nightly", uuid="a", number=1, expect_revision=1)
-    state = losses.without(told(state, run, proposer="n2"), "n2")
+    state = removal.without(told(state, run, proposer="n2"), "n2")
     assert not told(state, change).runs

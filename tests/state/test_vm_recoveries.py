@@ -9,6 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
+from blixard.hypervisor.fake.domains import FACTS
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
@@ -19,13 +20,14 @@ from blixard.model.standby import ReportStandbys, StandbyRecord
 from blixard.model.vm import DiskSpec, NicSpec, Power, VmSpec, VmState
 from blixard.model.vm_recovery import OldDiskState
 from blixard.model.volume import VolumeRecord
-from blixard.scheduler.vm_recovery import Planned, plan_recovery
-from blixard.services.actions import actions
-from blixard.state import codec, old_disks, vm_table
+from blixard.scheduler.replication.failover import Planned, plan_recovery
+from blixard.services.authz.actions import actions
+from blixard.state import codec
 from blixard.state.audit import describe
 from blixard.state.cluster import ClusterState
+from blixard.state.replication import old_disks
 from blixard.state.scope import Scope
-from blixard.vm.fake.domains import FACTS
+from blixard.state.tables import vms as vm_table
 from tests.state.test_operations import (
     NODES,
     SHA,

@@ -13,8 +13,9 @@ from blixard.model.placement import PlacementSpec
 from blixard.model.record import NodeRecord, VmRecord, VmReport
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import NicSpec, Power, VmSpec, VmState
-from blixard.state import codec, vm_table
+from blixard.state import codec
 from blixard.state.cluster import ClusterState
+from blixard.state.tables import vms as vm_table
 
 NODES = st.sampled_from(["n1", "n2", "n3"])
 MOVES = {

@@ -8,13 +8,13 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from blixard.images.serving import open_stored
+from blixard.dataplane.channel.identity import Peer
+from blixard.dataplane.channel.link import SocketLink
+from blixard.dataplane.channel.ports import Link, LinkBroken
+from blixard.images.blobs.serving import open_stored
 from blixard.images.swarm import messages as m
 from blixard.images.swarm.engine import Swarm
 from blixard.images.swarm.pieces import Pieces
-from blixard.lanes.identity import Peer
-from blixard.lanes.link import SocketLink
-from blixard.lanes.ports import Link, LinkBroken
 from blixard.model.transfer import Carrier
 
 Bend = Callable[[Link, str], None]

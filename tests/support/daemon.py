@@ -46,7 +46,7 @@ Such a daemon starts at a third of the cost.
 """
 
 _PROGRAM = "from blixard.daemon.main import main\nmain()\n"
-_OURS = ("blixard.daemon.main", "blixard.daemon.wiring", "blixard.vm.fake.backend")
+_OURS = ("blixard.daemon.main", "blixard.daemon.wiring", "blixard.hypervisor.fake.backend")
 _LIBRARIES = (
     *("aiohttp.web", "aioquic.asyncio", "cedarpy", "grpc.aio", "prometheus_client", "yaml"),
     *("google.protobuf.descriptor_pb2", "h2.connection", "msgspec", "rpds", "structlog"),

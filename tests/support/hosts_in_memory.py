@@ -21,6 +21,12 @@ from msgspec.structs import replace
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.raft.membership import Membership, Standing
+from blixard.hypervisor.contract.backend import DomainState
+from blixard.hypervisor.contract.migration import Sockets
+from blixard.hypervisor.fake import FakeBackend, Faults
+from blixard.hypervisor.fake.domains import FACTS
+from blixard.hypervisor.host.layout import Layout
+from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.base import Value
@@ -37,28 +43,22 @@ from blixard.model.operation import (
 from blixard.model.record import ImageRecord, NodeRecord, Outcome, VmRecord
 from blixard.model.tunnel import TunnelOffer
 from blixard.model.vm import Power, VmSpec, VmState
-from blixard.reconcile.deadline_loop import DeadlineLoop
-from blixard.reconcile.holder_loop import HolderLoop
-from blixard.reconcile.image_copies import ImageCopies
-from blixard.reconcile.loop import ReconcileLoop
-from blixard.reconcile.migration_loop import MigrationLoop
-from blixard.reconcile.migration_ports import MigrationPorts
-from blixard.reconcile.old_disk_loop import OldDiskLoop
-from blixard.reconcile.plan_loop import PlanLoop, PlanPorts
+from blixard.reconcile.drain.deadline_loop import DeadlineLoop
+from blixard.reconcile.drain.loop import PlanLoop, PlanPorts
+from blixard.reconcile.images.replicas import ImageCopies
+from blixard.reconcile.migration.loop import MigrationLoop
+from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.ports import Ports
-from blixard.reconcile.protect_loop import ProtectLoop
-from blixard.reconcile.standby_ports import Admit, StandbyPorts
+from blixard.reconcile.replication.old_disk_loop import OldDiskLoop
+from blixard.reconcile.replication.ports import Admit, StandbyPorts
+from blixard.reconcile.replication.source_loop import ProtectLoop
+from blixard.reconcile.replication.target_loop import HolderLoop
+from blixard.reconcile.vm.loop import ReconcileLoop
 from blixard.reconcile.volume_files import VolumeFiles
-from blixard.scheduler.moves import Move, plan_move
-from blixard.standby.store import StandbyStore
+from blixard.replication.store import StandbyStore
+from blixard.scheduler.migration.plan import Move, plan_move
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
-from blixard.vm.backend import DomainState
-from blixard.vm.fake import FakeBackend, Faults
-from blixard.vm.fake.domains import FACTS
-from blixard.vm.layout import Layout
-from blixard.vm.migrating import Sockets
-from blixard.vm.permit_files import PermitFiles
 
 SHA = "ab" * 32
 IMAGE = ImageRecord(

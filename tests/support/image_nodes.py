@@ -14,9 +14,9 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from blixard.images.arriving import arrive
+from blixard.images.blobs.serving import open_stored
+from blixard.images.download.incoming import arrive
 from blixard.images.ports import FetchOrder
-from blixard.images.serving import open_stored
 from blixard.images.store import ImageStore
 from blixard.model import command as c
 from blixard.model import requests as r
@@ -24,9 +24,9 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import NodeRecord
 from blixard.model.transfer import Source, Transfer, TransferPhase
-from blixard.reconcile.image_copies import CopyPorts, ImageCopies
-from blixard.reconcile.image_loop import ImageLoop
-from blixard.services.arrivals import Arrivals
+from blixard.reconcile.images.loop import ImageLoop
+from blixard.reconcile.images.replicas import CopyPorts, ImageCopies
+from blixard.services.images.orphan_sweep import Arrivals
 from tests.support.node import InProcessNode
 
 
@@ -91,7 +91,7 @@ class StoreMover:
             stored.close()
 
     async def ask(self, node: str, request: Value) -> Value:
-        """Answer a query for a node's image replicas; see blixard.services.core.Ask."""
+        """Answer a query for a node's image replicas; see blixard.services.base.context.Ask."""
         if not isinstance(request, r.ListVmImageCopiesRequest):
             raise BlixardError(Code.UNAVAILABLE, f"{node} has no services")
         whole = await self.confirm(request.sha256, (node,))

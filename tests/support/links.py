@@ -6,9 +6,9 @@ import socket
 import threading
 from collections.abc import Callable
 
+from blixard.dataplane.channel.link import SocketLink
+from blixard.dataplane.channel.ports import Link, LinkBroken
 from blixard.images.swarm.engine import Swarm
-from blixard.lanes.link import SocketLink
-from blixard.lanes.ports import Link, LinkBroken
 from blixard.model.transfer import Carrier
 
 

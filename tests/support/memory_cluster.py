@@ -9,6 +9,10 @@ from typing import Any
 
 import msgspec
 
+from blixard.hypervisor.contract.agent import GuestCommand
+from blixard.hypervisor.fake.agent import FakeAgents
+from blixard.hypervisor.fake.console import Shell
+from blixard.hypervisor.fake.display import RfbServer
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.cluster import Node, Role, Token
@@ -27,14 +31,10 @@ from blixard.model.vm import (
     WaitCondition,
 )
 from blixard.security.principal import Principal
-from blixard.services.call import Call
-from blixard.services.guest import copy_item, exec_item
-from blixard.state.backup import pack
+from blixard.services.base.call import Call
+from blixard.services.guest.agent import copy_item, exec_item
 from blixard.state.cluster import ClusterState
-from blixard.vm.agent import GuestCommand
-from blixard.vm.fake.agent import FakeAgents
-from blixard.vm.fake.console import Shell
-from blixard.vm.fake.display import RfbServer
+from blixard.state.nodes.state_backup import pack
 from tests.support.memory_images import MemoryImageCopies
 from tests.support.memory_membership import MemoryMembership
 from tests.support.memory_operations import MemoryOperations

@@ -6,15 +6,15 @@ import socket
 from collections import Counter
 from pathlib import Path
 
-from blixard.images.manifest import Kind
+from blixard.dataplane.channel.identity import Credentials, Peer
+from blixard.images.blobs.stored import StoredImage
+from blixard.images.formats.manifest import Kind
 from blixard.images.mover import messages as m
 from blixard.images.mover import process
 from blixard.images.mover.client import Mover
 from blixard.images.mover.ports import Offer
 from blixard.images.ports import FetchOrder
 from blixard.images.store import ImageStore
-from blixard.images.stored import StoredImage
-from blixard.lanes.identity import Credentials, Peer
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Carrier, Transfer
 from tests.support.members import authority, member

@@ -13,9 +13,10 @@ from msgspec.structs import replace
 
 from blixard.aiokit.watermark import Watermark
 from blixard.config import settings as s
-from blixard.daemon.hypervisor import networks
+from blixard.daemon.cluster.timekeeping import unix_ms
+from blixard.daemon.host.hypervisor import networks
 from blixard.daemon.node import Node
-from blixard.daemon.timekeeping import unix_ms
+from blixard.hypervisor.fake import FakeBackend, Faults
 from blixard.images.store import ImageStore
 from blixard.model import command as c
 from blixard.model import request_id as ids
@@ -28,11 +29,10 @@ from blixard.model.record import Outcome, VmRecord
 from blixard.model.vm import VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY
 from blixard.security.principal import Principal
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.services.pipeline import Pipeline
 from blixard.state import codec
 from blixard.state.cluster import ClusterState
-from blixard.vm.fake import FakeBackend, Faults
 from tests.support.memory_members import MemoryLog, MemoryMember
 
 ROLES = {role: Principal(kind="token", name=f"the-{role.value}", role=role) for role in Role}

@@ -9,7 +9,7 @@ from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import Method
 from blixard.security.principal import Principal
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from tests.support.samples import sample
 
 TOKEN = "blx_right"
@@ -20,7 +20,7 @@ Stream = Callable[[Call], AsyncIterator[Value]]
 
 
 class ScriptedDispatcher:
-    """Implements blixard.services.call.Dispatcher.
+    """Implements blixard.services.base.call.Dispatcher.
 
     An unscripted method reads any upload body and returns a sample of its reply type, or several
     samples for a stream. `calls` records every call.

@@ -10,11 +10,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 from blixard.config import settings as s
-from blixard.daemon.migration_tunnels import MigrationTunnels
+from blixard.daemon.migration.tunnels import MigrationTunnels
+from blixard.hypervisor.contract.migration import Sockets
+from blixard.hypervisor.contract.tunnels import Tunnel
 from blixard.model.member import MemberRecord, MemberRole
 from blixard.security.pki import NodeCredentials
-from blixard.vm.migrating import Sockets
-from blixard.vm.tunnels import Tunnel
 from tests.support.members import authority, member
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]

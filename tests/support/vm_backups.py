@@ -9,15 +9,15 @@ from typing import Any
 
 import pytest
 
+from blixard.hypervisor.fake import content
+from blixard.hypervisor.host.layout import Layout
 from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError
 from blixard.model.governing import BackupAmounts
 from blixard.model.vm import WaitCondition
 from blixard.model.vm_backup import VmBackup
-from blixard.services.vm_backup_taking import take_backup
-from blixard.vm.fake import content
-from blixard.vm.layout import Layout
+from blixard.services.backup.create import take_backup
 from tests.support.node import OUTER, InProcessNode
 
 BLOCK = 64 << 10

@@ -15,7 +15,7 @@ from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import BY_KEY, METHODS, Kind
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.transport.grpc import GrpcClient, GrpcServer
 from blixard.transport.http.client import HttpClient
 from blixard.transport.http.server import HttpServer

@@ -19,7 +19,7 @@ import msgspec
 
 from blixard.backups.store_io.protocol import Connect
 from blixard.backups.store_io.server import serve
-from blixard.sidecar.messages import Idle, encode, hear
+from blixard.dataplane.sidecar.messages import Idle, encode, hear
 
 IDLE_SECONDS = 30.0
 

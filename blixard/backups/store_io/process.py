@@ -8,11 +8,11 @@ from collections.abc import Callable
 import msgspec
 
 from blixard.backups.store_io.protocol import Connect
+from blixard.dataplane.sidecar import process
+from blixard.dataplane.sidecar.keeper import Keeper
+from blixard.dataplane.sidecar.messages import Idle
+from blixard.dataplane.sidecar.process import Kind, Sidecar
 from blixard.model.errors import BlixardError, Code
-from blixard.sidecar import process
-from blixard.sidecar.keeper import Keeper
-from blixard.sidecar.messages import Idle
-from blixard.sidecar.process import Kind, Sidecar
 
 
 class IoProcess:

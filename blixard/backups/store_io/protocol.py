@@ -15,7 +15,7 @@ from typing import TypeVar
 
 import msgspec
 
-from blixard.sidecar.messages import Message
+from blixard.dataplane.sidecar.messages import Message
 
 T = TypeVar("T")
 

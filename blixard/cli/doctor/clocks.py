@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from blixard.cli.clock_views import clock_troubles, offset
 from blixard.cli.doctor.facts import Facts, Finding, Level
+from blixard.cli.views.clocks import clock_troubles, offset
 
 
 def clock(facts: Facts) -> Iterator[Finding]:

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from blixard.cli.base.failures import FAILED
+from blixard.cli.base.options import command
+from blixard.cli.base.session import Session
 from blixard.cli.doctor.checks import failed, judge
 from blixard.cli.doctor.facts import Daemon, Facts, Finding, Wanted
-from blixard.cli.failures import FAILED
-from blixard.cli.options import command
-from blixard.cli.session import Session
 from blixard.model.cluster import Member
 from blixard.model.errors import BlixardError, Code
 
@@ -104,8 +104,8 @@ async def _runs_guest(wanted: Wanted, *, probe: bool) -> bool | None:
     if not asked or not os.access("/dev/kvm", os.R_OK | os.W_OK):
         return None
     try:
-        from blixard.vm.backend import Accelerator  # noqa: PLC0415
-        from blixard.vm.libvirt.accelerator import probe as try_guests  # noqa: PLC0415
+        from blixard.hypervisor.contract.backend import Accelerator  # noqa: PLC0415
+        from blixard.hypervisor.libvirt.host.accelerator import probe as try_guests  # noqa: PLC0415
 
         return await try_guests() is Accelerator.KVM
     except (ImportError, BlixardError):

@@ -105,7 +105,7 @@ def _is_user(name: str) -> bool:
 def _libvirt(uri: str) -> tuple[str, str, str]:
     try:
         # The bindings are a host package, which a client-only installation may lack.
-        from blixard.vm.libvirt.versions import versions  # noqa: PLC0415
+        from blixard.hypervisor.libvirt.connection.versions import versions  # noqa: PLC0415
     except ImportError as error:
         return "", "", f"the Python bindings of libvirt are missing ({error})"
     try:

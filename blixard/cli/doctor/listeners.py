@@ -10,7 +10,13 @@ from typing import NamedTuple
 from blixard.cli.doctor.facts import Port
 
 _LISTEN = "0A"
-_OURS = ("blixardd", "blixard.daemon", "blixard.images.mover", "blixard.tunnels")
+_OURS = (
+    "blixardd",
+    "blixard.daemon",
+    "blixard.images.mover",
+    "blixard.dataplane.tunnel",
+    "blixard.tunnels",
+)
 
 
 class _Process(NamedTuple):

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from blixard.cli.doctor.facts import Facts, Finding, Level, NetworkFacts
 from blixard.config.settings import Settings
-from blixard.vm.network_table import colliding_route
+from blixard.hypervisor.networks.table import colliding_route
 
 # The directories in which libvirtd looks for programs. The caller's PATH may lack the sbin ones.
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

@@ -14,7 +14,7 @@ from blixard.model import requests as r
 from blixard.model.audit import AuditEvent
 from blixard.model.errors import BlixardError, Code
 from blixard.model.placement import PlacementRules
-from blixard.state.backup import data_of
+from blixard.state.nodes.state_backup import data_of
 
 
 class ClusterCalls(Calls):

@@ -15,12 +15,12 @@ from blixard.client.pinned import open_pinned
 from blixard.client.retry import RetryPolicy
 from blixard.config.forms import parse_bind_address
 from blixard.config.settings import Settings
-from blixard.daemon import host
+from blixard.daemon.cluster.timekeeping import unix_ms
+from blixard.daemon.host import facts as host
+from blixard.daemon.host.member_address import member_address
 from blixard.daemon.joining import attempt, staging
 from blixard.daemon.joining.attempt import Attempt
 from blixard.daemon.joining.ways import answering, why_none_reached
-from blixard.daemon.member_address import member_address
-from blixard.daemon.timekeeping import unix_ms
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.requests import JoinClusterReply
 from blixard.schema.methods import method

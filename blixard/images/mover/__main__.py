@@ -10,10 +10,10 @@ import signal
 import socket
 import sys
 
+from blixard.dataplane.sidecar.confinement import confine
+from blixard.dataplane.sidecar.messages import hear
 from blixard.images.mover import messages as m
 from blixard.images.mover.worker import Worker, alone
-from blixard.sidecar.confinement import confine
-from blixard.sidecar.messages import hear
 
 NICENESS = 5
 """Gives the mover about a third of the CPU weight of the daemon or a guest."""

@@ -36,7 +36,9 @@ class Observer(Protocol):
         ...
 
     def lane_refused(self, why: str) -> None:
-        """Count a refused data channel; see `blixard.lanes.listener.Listener` for the reasons."""
+        """Count a refused data channel; see `blixard.dataplane.channel.listener.Listener` for the
+        reasons.
+        """
         ...
 
 

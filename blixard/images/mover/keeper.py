@@ -5,15 +5,15 @@ from __future__ import annotations
 import socket
 from collections.abc import Awaitable, Callable
 
+from blixard.dataplane.channel.identity import Peer
+from blixard.dataplane.sidecar import keeper
 from blixard.images.mover import messages as m
 from blixard.images.mover.process import MOVER, MoverProcess
-from blixard.lanes.identity import Peer
 from blixard.model.transfer import Carrier
-from blixard.sidecar import keeper
 
 
 class Keeper(keeper.Keeper[m.ToDaemon]):
-    """The mover's supervisor; see `blixard.sidecar.keeper.Keeper`."""
+    """The mover's supervisor; see `blixard.dataplane.sidecar.keeper.Keeper`."""
 
     def __init__(
         self,

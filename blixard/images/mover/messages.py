@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import msgspec
 
+from blixard.dataplane.channel.identity import Credentials, Peer
+from blixard.dataplane.sidecar.messages import Answer, Idle, Message
 from blixard.images.mover.ports import Offer
 from blixard.images.ports import FetchOrder
-from blixard.lanes.identity import Credentials, Peer
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Carrier, Transfer
-from blixard.sidecar.messages import Answer, Idle, Message
 
 
 class Begin(Message, frozen=True):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 from typing import Protocol
 
-from blixard.lanes.identity import Peer
+from blixard.dataplane.channel.identity import Peer
 from blixard.model.base import Value
 from blixard.model.transfer import Carrier
 

@@ -16,16 +16,16 @@ from pathlib import Path
 from queue import SimpleQueue
 from weakref import WeakSet
 
+from blixard.dataplane.channel.identity import Contexts
+from blixard.dataplane.channel.link import SocketLink
+from blixard.dataplane.channel.listener import Listener
+from blixard.dataplane.channel.opening import NoWay, dial
+from blixard.dataplane.channel.ports import LinkBroken
+from blixard.dataplane.channel.tickets import Tickets
+from blixard.dataplane.sidecar.messages import Idle, encode, hear
 from blixard.images.mover import messages as m
 from blixard.images.swarm.engine import Swarm
-from blixard.lanes.identity import Contexts
-from blixard.lanes.link import SocketLink
-from blixard.lanes.listener import Listener
-from blixard.lanes.opening import NoWay, dial
-from blixard.lanes.ports import LinkBroken
-from blixard.lanes.tickets import Tickets
 from blixard.model.errors import BlixardError, Code
-from blixard.sidecar.messages import Idle, encode, hear
 
 ENDING_SECONDS = 30.0
 """How long transfers may take to save their state during shutdown."""

@@ -13,9 +13,12 @@ import msgspec
 import structlog
 from yarl import URL
 
-from blixard.images.comparing import Comparison
-from blixard.images.keeping import Kept
-from blixard.images.published import Published
+from blixard.images.blobs.stored import StoredImage
+from blixard.images.blobs.verify import Progress
+from blixard.images.importing.checksums import Published
+from blixard.images.importing.compare import Comparison
+from blixard.images.importing.resume import Kept
+from blixard.images.importing.upload import Upload
 from blixard.images.remote.addresses import Network
 from blixard.images.remote.connect import Connector
 from blixard.images.remote.replies import Again, Body, Moved, Position, judge
@@ -23,9 +26,6 @@ from blixard.images.remote.resolving import Interrupted, Resolve, resolve_with_s
 from blixard.images.remote.ssh import Sftp, SftpAccess
 from blixard.images.remote.urls import parse_url, redirected, same_origin, shown
 from blixard.images.store import ImageStore
-from blixard.images.stored import StoredImage
-from blixard.images.upload import Upload
-from blixard.images.verifying import Progress
 from blixard.model.errors import BlixardError, Code, invalid
 
 REDIRECTS_MAX = 5

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from blixard.images.manifest import Manifest, most_bytes, unpack
+from blixard.dataplane.channel.ports import MAX_BODY_BYTES, Link, LinkBroken
+from blixard.images.formats.manifest import Manifest, most_bytes, unpack
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm import messages as m
-from blixard.lanes.ports import MAX_BODY_BYTES, Link, LinkBroken
 from blixard.model.errors import BlixardError
 
 

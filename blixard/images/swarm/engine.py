@@ -8,10 +8,11 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from weakref import WeakValueDictionary
 
-from blixard.images.manifest import Kind, Manifest
+from blixard.dataplane.channel.ports import Link, LinkBroken
+from blixard.images.blobs.serving import open_stored
+from blixard.images.blobs.stored import StoredImage
+from blixard.images.formats.manifest import Kind, Manifest
 from blixard.images.ports import FetchOrder
-from blixard.images.serving import open_stored
-from blixard.images.stored import StoredImage
 from blixard.images.swarm import messages as m
 from blixard.images.swarm.beginning import send_manifest
 from blixard.images.swarm.fetching import Dial, Fetching
@@ -20,7 +21,6 @@ from blixard.images.swarm.patches import Patcher
 from blixard.images.swarm.precedence import Precedence
 from blixard.images.swarm.serving import Serving, refuse
 from blixard.images.swarm.shared import Shared
-from blixard.lanes.ports import Link, LinkBroken
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Transfer
 

@@ -10,9 +10,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from blixard.images.manifest import Kind, Manifest
+from blixard.dataplane.channel.ports import Link, LinkBroken
+from blixard.images.blobs.stored import StoredImage
+from blixard.images.formats.manifest import Kind, Manifest
 from blixard.images.ports import FetchOrder
-from blixard.images.stored import StoredImage
 from blixard.images.swarm import messages as m
 from blixard.images.swarm.allowance import Allowance
 from blixard.images.swarm.beginning import Wrong, receive_manifest
@@ -23,7 +24,6 @@ from blixard.images.swarm.pieces import own_share, set_of
 from blixard.images.swarm.planner import Planner
 from blixard.images.swarm.progress import Progress
 from blixard.images.swarm.shared import Shared
-from blixard.lanes.ports import Link, LinkBroken
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Priority, Transfer, TransferPhase
 

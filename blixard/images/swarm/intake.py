@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from blixard.images.arriving import Arriving, WrongChunk, arrive
-from blixard.images.manifest import Manifest
-from blixard.images.patching import BadPatch
-from blixard.images.reusing import reuse
+from blixard.images.download.dedup import reuse
+from blixard.images.download.delta import BadPatch
+from blixard.images.download.incoming import Arriving, WrongChunk, arrive
+from blixard.images.formats.manifest import Manifest
 from blixard.images.swarm import messages as m
 from blixard.images.swarm.beginning import Wrong
 from blixard.images.swarm.patched import Patched

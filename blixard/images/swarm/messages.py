@@ -11,8 +11,8 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 
-from blixard.images.manifest import Kind
-from blixard.lanes.ports import LinkBroken
+from blixard.dataplane.channel.ports import LinkBroken
+from blixard.images.formats.manifest import Kind
 from blixard.model.transfer import Priority
 
 Node = Annotated[str, msgspec.Meta(max_length=253)]
@@ -102,8 +102,8 @@ class Alike(Message, tag=7, frozen=True):
 
     :param images: the SHA-256 hashes of images that the fetching side has, most similar first.
     :param sparing: whether to send patches even on a fast link.
-    :param packer: the zlib fingerprint (`blixard.images.clusters.packer`), or 0 if the fetching
-        side must not be asked to recompress clusters.
+    :param packer: the zlib fingerprint (`blixard.images.download.qcow2_clusters.packer`), or 0 if
+        the fetching side must not be asked to recompress clusters.
     """
 
     images: tuple[str, ...]
@@ -112,14 +112,14 @@ class Alike(Message, tag=7, frozen=True):
 
 
 class Part(NamedTuple):
-    """Describes one patch, which yields part of a piece; see `blixard.images.patching`.
+    """Describes one patch, which yields part of a piece; see `blixard.images.download.delta`.
 
     :param patch_bytes: the length of the patch.
     :param references: the base image's parts that the patch refers to; see
-        `blixard.images.contents`.
+        `blixard.images.download.delta_sources`.
     :param content_bytes: the length of the patch's output.
-    :param start: if the output must be recompressed (see `blixard.images.clusters`), the start of
-        the wanted range within the compressed bytes.
+    :param start: if the output must be recompressed (see `blixard.images.download.qcow2_clusters`),
+        the start of the wanted range within the compressed bytes.
     :param stop: the end of that range, or 0 if the output is used as it is.
     """
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import threading
 from contextlib import suppress
 
+from blixard.dataplane.channel.ports import Link, LinkBroken
 from blixard.images.swarm import messages as m
 from blixard.images.swarm.shared import Shared
-from blixard.lanes.ports import Link, LinkBroken
 
 
 class Neighbour:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 
-from blixard.images.contents import contents_of
-from blixard.images.patching import Likeness, make_patch
+from blixard.images.download.delta import Likeness, make_patch
+from blixard.images.download.delta_sources import contents_of
 from blixard.images.swarm.shared import Shared
 from blixard.model.errors import BlixardError
 

@@ -7,13 +7,13 @@ import threading
 from collections.abc import Sequence
 from pathlib import Path
 
-from blixard.images.clusters import MOST_CLUSTER_BYTES, pack, packer
-from blixard.images.contents import Contents, contents_of
-from blixard.images.manifest import Manifest
-from blixard.images.patching import MOST_REFERENCES, BadPatch, apply_patch, workers
-from blixard.images.serving import Stored, open_stored
+from blixard.dataplane.channel.ports import LinkBroken
+from blixard.images.blobs.serving import Stored, open_stored
+from blixard.images.download.delta import MOST_REFERENCES, BadPatch, apply_patch, workers
+from blixard.images.download.delta_sources import Contents, contents_of
+from blixard.images.download.qcow2_clusters import MOST_CLUSTER_BYTES, pack, packer
+from blixard.images.formats.manifest import Manifest
 from blixard.images.swarm import messages as m
-from blixard.lanes.ports import LinkBroken
 from blixard.model.errors import BlixardError
 
 _LEAST_PART_BYTES = 512

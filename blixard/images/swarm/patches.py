@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from blixard.images.clusters import Clusters, find_clusters, packer
-from blixard.images.contents import Slice, slices
-from blixard.images.patching import make_patch, workers
+from blixard.dataplane.channel.ports import Taken
+from blixard.images.download.delta import make_patch, workers
+from blixard.images.download.delta_sources import Slice, slices
+from blixard.images.download.qcow2_clusters import Clusters, find_clusters, packer
 from blixard.images.swarm import messages as m
 from blixard.images.swarm.older import Older
 from blixard.images.swarm.shared import Shared
 from blixard.images.swarm.wire import Wire
-from blixard.lanes.ports import Taken
 
 NARROW_BYTES_PER_SECOND = 40_000_000
 """About the patching throughput of one core. On a faster link, plain chunks arrive sooner."""

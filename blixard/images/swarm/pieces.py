@@ -11,9 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from blixard.images.manifest import Manifest
+from blixard.dataplane.channel.ports import MAX_BODY_BYTES
+from blixard.images.formats.manifest import Manifest
 from blixard.images.ports import FetchOrder
-from blixard.lanes.ports import MAX_BODY_BYTES
 
 WANTED_PIECES = 2048
 """The piece size grows if an image has more pieces than this. Fewer pieces would delay relaying."""

@@ -7,12 +7,12 @@ import time
 from collections import deque
 from contextlib import suppress
 
+from blixard.dataplane.channel.ports import Link, LinkBroken
 from blixard.images.swarm import messages as m
 from blixard.images.swarm.patches import Patcher
 from blixard.images.swarm.pieces import set_of
 from blixard.images.swarm.precedence import URGENT, Precedence, rank_of
 from blixard.images.swarm.shared import Shared
-from blixard.lanes.ports import Link, LinkBroken
 
 MOST_ASKED = 10_000
 LOOK_SECONDS = 0.5

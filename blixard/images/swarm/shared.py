@@ -7,8 +7,8 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 
-from blixard.images.bitmap import Bitmap
-from blixard.images.manifest import Manifest
+from blixard.images.formats.bitmap import Bitmap
+from blixard.images.formats.manifest import Manifest
 from blixard.images.swarm.offers import Offers
 from blixard.images.swarm.pieces import Pieces
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from blixard.lanes.ports import Taken
+from blixard.dataplane.channel.ports import Taken
 
 JUDGED_BYTES = 400_000
 """The bytes to send before the first estimate. Some slow links absorb a larger initial burst, but

@@ -15,11 +15,11 @@ import os
 import signal
 import sys
 
-from blixard.images.forms import Form
+from blixard.dataplane.sidecar.confinement import confine
+from blixard.images.formats.containers import Form
 from blixard.images.unpacker.repacking import write_tar
 from blixard.images.unpacker.searching import Search
 from blixard.model.errors import BlixardError
-from blixard.sidecar.confinement import confine
 
 _PR_SET_PDEATHSIG = 1
 

@@ -15,7 +15,7 @@ from contextlib import suppress
 
 import zstandard
 
-from blixard.images.forms import Form
+from blixard.images.formats.containers import Form
 from blixard.images.unpacker import threaded_xz
 from blixard.model.errors import BlixardError, invalid
 

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from functools import partial
 from typing import IO
 
-from blixard.images.forms import Form
-from blixard.images.holes import data_runs, write_all
+from blixard.foreign_vms.tar_headers import first_name
+from blixard.images.blobs.holes import data_runs, write_all
+from blixard.images.formats.containers import Form
 from blixard.images.unpacker.decompressing import PIECE_BYTES, damaged, decompressed
-from blixard.machines.tar_headers import first_name
 from blixard.model import vm_archive
 from blixard.model.errors import invalid
 

@@ -17,9 +17,9 @@ from collections.abc import Iterator
 from functools import partial
 from typing import IO, NamedTuple, cast
 
-from blixard.images import forms
-from blixard.images.forms import Form
-from blixard.images.holes import data_runs, write_all
+from blixard.images.blobs.holes import data_runs, write_all
+from blixard.images.formats import containers as forms
+from blixard.images.formats.containers import Form
 from blixard.images.unpacker.decompressing import PIECE_BYTES, damaged, decompressed, told_size
 from blixard.model.errors import BlixardError, invalid
 

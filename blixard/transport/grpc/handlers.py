@@ -17,7 +17,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.schema import convert
 from blixard.schema.descriptors import PACKAGE, message_class
 from blixard.schema.methods import BY_KEY, Kind, Method
-from blixard.services.call import Call, Dispatcher
+from blixard.services.base.call import Call, Dispatcher
 from blixard.transport.calls import (
     UNKNOWN,
     Observer,

@@ -13,7 +13,7 @@ from typing import Any
 import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
-from blixard.services.call import Dispatcher
+from blixard.services.base.call import Dispatcher
 
 # Readiness has no change event, so watchers poll at this interval.
 _WATCH_SECONDS = 1.0

@@ -15,7 +15,7 @@ from blixard.model.errors import BlixardError
 from blixard.schema.descriptors import PACKAGE
 from blixard.schema.methods import METHODS
 from blixard.security.tls import load_pems
-from blixard.services.call import Dispatcher
+from blixard.services.base.call import Dispatcher
 from blixard.transport.calls import Observer, Origin, authenticate, check_reader, unobserved
 from blixard.transport.grpc.errors import status_of
 from blixard.transport.grpc.handlers import Identify, Methods

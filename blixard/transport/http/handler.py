@@ -16,7 +16,7 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.schema.methods import BY_KEY, Kind, Method
 from blixard.security.principal import Principal
-from blixard.services.call import Call, Dispatcher
+from blixard.services.base.call import Call, Dispatcher
 from blixard.transport.calls import (
     CANCELLED,
     UNKNOWN,

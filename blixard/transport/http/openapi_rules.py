@@ -12,12 +12,12 @@ from blixard.model.forward import FORWARD
 from blixard.model.rule import Rule
 from blixard.model.validate import DISK, NIC, PLACEMENT, PROTECT, SPEC
 from blixard.model.vm_fields import BY_NAME, Field
-from blixard.services.checks_governing import AMOUNTS, BACKUP_AMOUNTS
-from blixard.services.checks_images import IMAGE_RULES, PLACING
-from blixard.services.checks_placement import LIMITS
-from blixard.services.checks_schedules import RETENTION
-from blixard.services.checks_schedules import SPEC as SCHEDULE
-from blixard.services.request_rules import REQUESTS
+from blixard.services.validation.fields import REQUESTS
+from blixard.services.validation.images import IMAGE_RULES, PLACING
+from blixard.services.validation.placement import LIMITS
+from blixard.services.validation.policies import AMOUNTS, BACKUP_AMOUNTS
+from blixard.services.validation.schedules import RETENTION
+from blixard.services.validation.schedules import SPEC as SCHEDULE
 
 
 def _with_help(rule: Rule, row: Field) -> Rule:

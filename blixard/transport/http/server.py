@@ -16,7 +16,7 @@ from aiohttp import web
 from aiohttp.http_exceptions import LineTooLong
 
 from blixard.model.errors import BlixardError, Code
-from blixard.services.call import Dispatcher
+from blixard.services.base.call import Dispatcher
 from blixard.transport.accepting import Acceptor
 from blixard.transport.calls import Observer, unobserved
 from blixard.transport.http.handler import Handler

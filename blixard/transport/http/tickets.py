@@ -14,7 +14,7 @@ from blixard.model.validate import VM_NAME, shown
 from blixard.schema.methods import METHODS, Kind
 from blixard.security import console_tickets
 from blixard.security.principal import Principal
-from blixard.services.call import Dispatcher
+from blixard.services.base.call import Dispatcher
 
 PATH = "/ticket"
 SUBPROTOCOL = "blixard"

@@ -9,7 +9,7 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError
 from blixard.schema.methods import Method
 from blixard.security.principal import Principal
-from blixard.services.call import Call, Dispatcher
+from blixard.services.base.call import Call, Dispatcher
 from blixard.transport.calls import (
     Observer,
     check_body,

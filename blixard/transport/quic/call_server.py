@@ -15,7 +15,7 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.schema import convert
 from blixard.schema.methods import BY_KEY, Kind, Method
-from blixard.services.call import Call, Dispatcher
+from blixard.services.base.call import Call, Dispatcher
 from blixard.transport.allowance import Allowance
 from blixard.transport.calls import (
     UNKNOWN,

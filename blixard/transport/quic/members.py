@@ -7,7 +7,7 @@ from collections.abc import Callable
 from blixard.model.errors import BlixardError, Code
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.transport.quic.call_client import QuicClient
 from blixard.transport.quic.connections import Connections
 from blixard.transport.quic.engine import QuicEngine

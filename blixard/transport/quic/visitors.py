@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from blixard.model.errors import BlixardError
 from blixard.security.node_identity import NodeIdentity, identity_of
 from blixard.security.principal import Principal
-from blixard.services.call import Dispatcher
+from blixard.services.base.call import Dispatcher
 from blixard.transport.admission import Admission, origin_of
 from blixard.transport.calls import Origin, authenticate
 from blixard.transport.quic.call_server import Identify

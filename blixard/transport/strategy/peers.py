@@ -9,7 +9,7 @@ from typing import Protocol
 from blixard.model.base import Value
 from blixard.model.transport import TransportKind, TransportLink
 from blixard.observability.metrics import TransportMetrics
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.transport import carrying
 from blixard.transport.endpoint import Endpoint
 from blixard.transport.strategy.endpoint import ChoosingEndpoint

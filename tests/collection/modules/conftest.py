@@ -76,7 +76,7 @@ _MODULES: dict[str, Task] = {
 # A guest refuses to release a disk as many times as the file named by its UUID says.
 _RELUCTANT_GUESTS = """
 import functools, pathlib
-from blixard.vm.fake import domains
+from blixard.hypervisor.fake import domains
 def keeps(uuid):
     file = pathlib.Path({root!r}, uuid)
     left = int(file.read_text()) if file.exists() else 0

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, lines, reply
 from ansible_collections.blixard.core.tests.unit.values import image
-from blixard.state.backup import unpack
+from blixard.state.nodes.state_backup import unpack
 from tests.collection.modules.conftest import SMALL, Task, names, result_of
 from tests.support.archives import packed
 from tests.support.ovf import disk_item, ovf_text

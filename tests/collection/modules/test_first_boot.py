@@ -11,7 +11,7 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 from ansible_collections.blixard.core.plugins.plugin_utils._logins import of_vm, of_vms
 from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, reply
 from ansible_collections.blixard.core.tests.unit.values import applied, vm
-from blixard.cli.first_boot import user_data as by_command
+from blixard.cli.vm.cloud_init import user_data as by_command
 from blixard.cloud_init.passwords import hashed
 from tests.collection.conftest import Play
 from tests.collection.modules.conftest import SMALL, Task

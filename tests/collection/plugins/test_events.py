@@ -162,7 +162,7 @@ def test_the_documentation_has_every_option_and_type() -> None:
 
 def test_an_io_error_is_a_failed_disk_once_and_a_full_disk_is_none() -> None:
     libvirt = pytest.importorskip("libvirt")
-    from blixard.vm.libvirt.states import disk_error_reason
+    from blixard.hypervisor.libvirt.domain.states import disk_error_reason
 
     def paused(error: int, node: str = "n1") -> dict[str, Any]:
         return {"u": vm("paused", node=node, status={"message": disk_error_reason({"vda": error})})}

@@ -17,11 +17,11 @@ from msgspec.structs import replace
 
 from blixard.client.aio import AsyncClient
 from blixard.config.settings import Settings
+from blixard.hypervisor.fake.migration import FakeMigration
 from blixard.model.cluster import Role
 from blixard.model.placement import NodeState
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.services.pipeline import Pipeline
-from blixard.vm.fake.migration import FakeMigration
 from tests.collection import test_rolling_live
 from tests.collection.conftest import ROOT, TIMEOUT_S
 from tests.collection.hosts import Hosts

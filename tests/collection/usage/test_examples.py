@@ -15,8 +15,8 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from blixard.config import settings as s
+from blixard.hypervisor.fake import agent
 from blixard.model.foreign import ForeignDomain
-from blixard.vm.fake import agent
 from tests.collection import test_rolling_live
 from tests.collection.conftest import ROOT, Play
 from tests.collection.modules.conftest import Task, result_of

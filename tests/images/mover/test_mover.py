@@ -11,15 +11,15 @@ from contextlib import aclosing, suppress
 import pytest
 from msgspec.structs import replace
 
+from blixard.dataplane.channel.identity import Credentials, Peer
+from blixard.dataplane.channel.ports import Link, LinkBroken
+from blixard.dataplane.sidecar import keeper
 from blixard.images.mover import client
 from blixard.images.mover import messages as m
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm import messages as m_swarm
-from blixard.lanes.identity import Credentials, Peer
-from blixard.lanes.ports import Link, LinkBroken
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Carrier, Priority, Transfer, TransferPhase
-from blixard.sidecar import keeper
 from tests.support.bad_peers import BadPeer, Bend
 from tests.support.members import Authority, authority, member
 from tests.support.movers import Host

@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
+from blixard.images.blobs.stored import StoredImage
 from blixard.images.remote.addresses import parse_networks
 from blixard.images.remote.fetch import Fetcher, Limits
 from blixard.images.store import ImageStore
-from blixard.images.stored import StoredImage
 from blixard.model.errors import BlixardError, Code
 from tests.support.certificates import certificates
 from tests.support.clock import LoopClock

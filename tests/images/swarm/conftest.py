@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from blixard.images.arriving import arrive
-from blixard.images.chunking import Chunker
-from blixard.images.layout import Layout
-from blixard.images.manifest import CHUNK_BYTES, Kind, Manifest
+from blixard.images.blobs.layout import Layout
+from blixard.images.download.incoming import arrive
+from blixard.images.formats.chunking import Chunker
+from blixard.images.formats.manifest import CHUNK_BYTES, Kind, Manifest
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm.engine import Swarm
 from tests.support.links import Switchboard

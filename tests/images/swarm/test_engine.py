@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING
 import pytest
 from msgspec.structs import replace
 
-from blixard.images import manifests
-from blixard.images.failures import free_bytes
-from blixard.images.layout import Layout
-from blixard.images.manifest import CHUNK_BYTES, Kind, Manifest
+from blixard.dataplane.channel.link import SocketLink
+from blixard.dataplane.channel.ports import Link
+from blixard.images.blobs import manifests
+from blixard.images.blobs.errors import free_bytes
+from blixard.images.blobs.layout import Layout
+from blixard.images.formats.manifest import CHUNK_BYTES, Kind, Manifest
 from blixard.images.swarm import fetching, intake, shared
-from blixard.lanes.link import SocketLink
-from blixard.lanes.ports import Link
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Carrier, Transfer, TransferPhase
 

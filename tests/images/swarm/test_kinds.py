@@ -8,12 +8,19 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from blixard.images import manifests
-from blixard.images.arriving import WrongChunk, arrive
-from blixard.images.chunking import Chunker
-from blixard.images.layout import Layout
-from blixard.images.manifest import CHUNK_BYTES, Kind, Manifest, chunk_digest, decode, encode
-from blixard.images.reusing import SAMPLES, reuse
+from blixard.images.blobs import manifests
+from blixard.images.blobs.layout import Layout
+from blixard.images.download.dedup import SAMPLES, reuse
+from blixard.images.download.incoming import WrongChunk, arrive
+from blixard.images.formats.chunking import Chunker
+from blixard.images.formats.manifest import (
+    CHUNK_BYTES,
+    Kind,
+    Manifest,
+    chunk_digest,
+    decode,
+    encode,
+)
 from blixard.model.errors import BlixardError
 from blixard.model.transfer import Priority
 from tests.images.swarm.conftest import Lab

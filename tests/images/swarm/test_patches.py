@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING
 import pytest
 from msgspec import structs
 
-from blixard.images.arriving import arrive
-from blixard.images.chunking import Chunker
-from blixard.images.layout import Layout, set_mark
-from blixard.images.manifest import CHUNK_BYTES, Manifest
+from blixard.dataplane.channel.ports import Link, Taken
+from blixard.images.blobs.layout import Layout, set_mark
+from blixard.images.blobs.serving import open_stored
+from blixard.images.download.incoming import arrive
+from blixard.images.formats.chunking import Chunker
+from blixard.images.formats.manifest import CHUNK_BYTES, Manifest
 from blixard.images.ports import FetchOrder
-from blixard.images.serving import open_stored
 from blixard.images.swarm import messages as m
 from blixard.images.swarm.patches import Patcher
 from blixard.images.swarm.shared import Shared
 from blixard.images.swarm.wire import Wire
-from blixard.lanes.ports import Link, Taken
 from blixard.model.errors import BlixardError
 from blixard.model.transfer import Transfer
 from tests.images.conftest import QemuImg

@@ -7,11 +7,11 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from blixard.standby.copy import Copy
-from blixard.standby.disks import Disks
-from blixard.vm.backend import Accelerator
-from blixard.vm.libvirt.backend import LibvirtBackend
-from blixard.vm.overlay import read_header
+from blixard.hypervisor.contract.backend import Accelerator
+from blixard.hypervisor.disks.overlay import read_header
+from blixard.hypervisor.libvirt.backend import LibvirtBackend
+from blixard.replication.copy import Copy
+from blixard.replication.disks import Disks
 from tests.lab.moves.host import Host
 
 

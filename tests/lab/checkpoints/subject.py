@@ -13,8 +13,8 @@ from tempfile import TemporaryDirectory
 from blixard.model.errors import BlixardError
 from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, Power, VmSpec, VmState, WaitCondition
-from blixard.standby import index
-from blixard.standby.index import ROOT
+from blixard.replication import index
+from blixard.replication.index import ROOT
 from tests.lab.checkpoints import guest
 from tests.lab.checkpoints.comparing import fetched, merged, require_equal
 from tests.lab.checkpoints.rooms import COPIES, SCRATCH, VMS

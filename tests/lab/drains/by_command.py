@@ -7,7 +7,7 @@ import time
 
 from blixard.model.placement import NodeState
 from blixard.model.vm import VmState
-from blixard.reconcile.plan_turn import ENDING_SECONDS
+from blixard.reconcile.drain.plan import ENDING_SECONDS
 from tests.lab.drains.crowd import Crowd
 from tests.lab.drains.nodes import (
     booted,

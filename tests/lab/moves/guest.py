@@ -22,7 +22,7 @@ _AT_THE_BORDER = 1
 def boot_sector() -> bytes:
     """Counts every four ticks of the clock, some 4 a second, until its power button is pressed.
 
-    That is where tests.vm.hosts has it.
+    That is where tests.hypervisor.hosts has it.
     """
     code = bytearray(b"\x31\xc0\x8e\xd8")  # xor ax, ax; mov ds, ax
     code += b"\xc7\x06\x00\x7e\x00\x00\xfb"  # mov word [0x7e00], 0; sti

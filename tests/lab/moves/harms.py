@@ -9,7 +9,7 @@ from tests.lab.moves.holding import DAEMON, LIBVIRTD
 from tests.lab.moves.host import Host
 from tests.lab.moves.stand import WITNESS, Stand
 
-CARRIER = "blixard.tunnels"
+CARRIER = "blixard.dataplane.tunnel"
 QEMU = "qemu-system"
 _PROCESSES = {
     Part.SOURCE_LIBVIRTD: LIBVIRTD,

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from blixard.hypervisor.host.migration_sockets import sockets_of
 from blixard.model.errors import BlixardError
 from blixard.model.operation import ENDED
 from blixard.model.vm import Vm, VmState
-from blixard.vm.migration_sockets import sockets_of
 from tests.lab.moves.guest import Logs, boots, written_twice
 from tests.lab.moves.harms import QEMU
 from tests.lab.moves.host import Host

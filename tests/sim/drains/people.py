@@ -16,7 +16,7 @@ from blixard.model.operation import (
     StepRecord,
     Unmovable,
 )
-from blixard.state.plans import to_leave
+from blixard.state.migration.drain import to_leave
 from tests.sim.hosts.people import Happening, People
 
 

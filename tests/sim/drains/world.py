@@ -5,11 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 from random import Random
 
+from blixard.hypervisor.contract.backend import ON
 from blixard.model import command as c
 from blixard.model.operation import OperationKind, OperationState, PlannedWay
-from blixard.reconcile.plan_loop import PlanLoop
-from blixard.state.plans import under_way
-from blixard.vm.backend import ON
+from blixard.reconcile.drain.loop import PlanLoop
+from blixard.state.migration.drain import under_way
 from tests.sim.core_invariants import Violation
 from tests.sim.hosts.daemon import Daemon
 from tests.sim.hosts.world import Host, World

@@ -10,22 +10,22 @@ from typing import TYPE_CHECKING, cast
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.raft.membership import Membership, Standing
+from blixard.hypervisor.contract.backend import Backend
+from blixard.hypervisor.contract.migration import Migrating
+from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.reconcile.boot_loop import BootLoop
-from blixard.reconcile.deadline_loop import DeadlineLoop
-from blixard.reconcile.image_copies import ImageCopies
-from blixard.reconcile.loop import ReconcileLoop
-from blixard.reconcile.migration_loop import MigrationLoop
-from blixard.reconcile.migration_ports import MigrationPorts
-from blixard.reconcile.plan_loop import PlanPorts
+from blixard.reconcile.drain.deadline_loop import DeadlineLoop
+from blixard.reconcile.drain.loop import PlanPorts
+from blixard.reconcile.host.autostart_loop import BootLoop
+from blixard.reconcile.images.replicas import ImageCopies
+from blixard.reconcile.migration.loop import MigrationLoop
+from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.ports import Ports
+from blixard.reconcile.vm.loop import ReconcileLoop
 from blixard.reconcile.volume_files import VolumeFiles
-from blixard.standby.store import StandbyStore
-from blixard.vm.backend import Backend
-from blixard.vm.migrating import Migrating
-from blixard.vm.permit_files import PermitFiles
+from blixard.replication.store import StandbyStore
 from tests.sim.hosts.hypervisor import Connection
 from tests.sim.hosts.log import Replica
 from tests.sim.nodes.clock import SECOND, Loop
@@ -148,7 +148,7 @@ class Daemon:
             raise BlixardError(Code.UNAVAILABLE, f"{node} does not answer") from None
 
     async def _serve(self, request: Value, answer: asyncio.Future[Value], caller: Daemon) -> None:
-        """As blixard.services.operation does."""
+        """As blixard.services.migration.operations does."""
 
         def give(result: Value | BlixardError) -> None:
             if answer.done():

@@ -10,11 +10,11 @@ from typing import Any, cast
 
 from msgspec.structs import replace
 
+from blixard.hypervisor.contract.backend import ON, DomainState, Event
+from blixard.hypervisor.contract.events import EventQueue
+from blixard.hypervisor.fake import FakeBackend, Faults
+from blixard.hypervisor.fake.store import Record
 from blixard.model.errors import BlixardError, Code
-from blixard.vm.backend import ON, DomainState, Event
-from blixard.vm.events import EventQueue
-from blixard.vm.fake import FakeBackend, Faults
-from blixard.vm.fake.store import Record
 from tests.sim.nodes.clock import Clock, Loop
 
 STAGE_SECONDS = 0.2

@@ -9,15 +9,15 @@ from uuid import NAMESPACE_DNS, uuid5
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.hypervisor.fake.migration import ARRIVED
 from blixard.model import command as c
 from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
 from blixard.model.operation import OperationState
 from blixard.model.record import VmRecord
 from blixard.model.vm import Power, VmSpec
-from blixard.reconcile.deadlines import active_migrations
-from blixard.scheduler.moves import Move, plan_move
-from blixard.vm.fake.migration import ARRIVED
+from blixard.reconcile.migration.deadlines import active_migrations
+from blixard.scheduler.migration.plan import Move, plan_move
 from tests.sim.hosts.world import World
 from tests.sim.nodes.clock import SECOND
 from tests.support.hosts_in_memory import SHA

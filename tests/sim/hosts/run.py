@@ -12,10 +12,13 @@ from random import Random
 from types import SimpleNamespace
 from unittest.mock import patch
 
+from blixard.hypervisor.host import domain_dir
 from blixard.model.record import VmRecord
-from blixard.reconcile import arriving, departing, shutting_down, worker
+from blixard.reconcile.migration import shutdown as shutting_down
+from blixard.reconcile.migration import source as departing
+from blixard.reconcile.migration import target as arriving
+from blixard.reconcile.vm import worker
 from blixard.state.cluster import ClusterState
-from blixard.vm import storage
 from tests.sim.core_invariants import Violation
 from tests.sim.core_run import place
 from tests.sim.hosts.people import People
@@ -25,7 +28,7 @@ from tests.sim.nodes.surroundings import simulated
 SECONDS = 45
 LOSS_EVERY = 2
 """In the runs whose seed is a multiple of this, a host never comes back in the end."""
-_build_seed = lru_cache(maxsize=64)(storage.build_seed)  # the same few again and again
+_build_seed = lru_cache(maxsize=64)(domain_dir.build_seed)  # the same few again and again
 MEMORY = Path("/dev/shm")
 
 
@@ -85,7 +88,7 @@ def _simulated_time(world: World) -> Iterator[None]:
 
     now = SimpleNamespace(monotonic=lambda: world.clock.now / 1_000_000)
     with ExitStack() as stack:
-        stack.enter_context(patch.object(storage, "build_seed", _build_seed))
+        stack.enter_context(patch.object(domain_dir, "build_seed", _build_seed))
         stack.enter_context(patch.object(ClusterState, "vms_on", in_order))
         for module in (arriving, departing, shutting_down, worker):
             stack.enter_context(patch.object(module, "time", now))

@@ -8,15 +8,15 @@ from random import Random
 
 from msgspec import UNSET
 
+from blixard.hypervisor.contract.backend import DomainState
+from blixard.hypervisor.fake.domains import FACTS
+from blixard.hypervisor.fake.store import Record
+from blixard.hypervisor.host.layout import Layout
 from blixard.model import command as c
 from blixard.model.operation import MigrationWay, OperationRecord
 from blixard.model.record import NodeRecord, VmRecord
 from blixard.model.vm import Power, VmState
-from blixard.reconcile.deadlines import why_waiting
-from blixard.vm.backend import DomainState
-from blixard.vm.fake.domains import FACTS
-from blixard.vm.fake.store import Record
-from blixard.vm.layout import Layout
+from blixard.reconcile.migration.deadlines import why_waiting
 from tests.sim.core_invariants import Violation
 from tests.sim.hosts.daemon import TURN, Daemon
 from tests.sim.hosts.hypervisor import Hypervisor

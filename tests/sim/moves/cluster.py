@@ -15,7 +15,7 @@ from blixard.model.operation import OperationRecord
 from blixard.model.record import ImageRecord, NodeRecord, VmRecord, VmReport
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power, VmSpec, VmState
-from blixard.reconcile import vm_recovery
+from blixard.reconcile.vm import promote_replica
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
@@ -61,7 +61,7 @@ class States:
         vm = self.vm(number)
         if vm is None or vm.node != NODES[node] or not self.hands_on(vm):
             return 0
-        if vm_recovery.has_to_wait(self._all[number], VM, vm.node):
+        if promote_replica.has_to_wait(self._all[number], VM, vm.node):
             return 0
         return self._first_with.setdefault(repr(vm), number)
 

@@ -7,7 +7,7 @@ from functools import lru_cache
 from typing import Any
 
 from blixard.model.operation import OperationState
-from blixard.reconcile.migrations import Step, next_step, why_stay
+from blixard.reconcile.migration.plan import Step, next_step, why_stay
 from tests.sim.moves import hypervisor
 from tests.sim.moves.cluster import NODES, States
 from tests.sim.moves.hypervisor import Move

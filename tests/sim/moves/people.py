@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from blixard.model import command as c
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
 from blixard.model.vm import Power, VmState
-from blixard.reconcile.deadlines import Elapsed, active_migrations, expiry
+from blixard.reconcile.migration.deadlines import Elapsed, active_migrations, expiry
 from tests.sim.moves import hypervisor
 from tests.sim.moves.cluster import NODES, VM, States
 from tests.sim.moves.hypervisor import Move

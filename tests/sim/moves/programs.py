@@ -1,6 +1,6 @@
 """What a daemon does for a VM, as steps that can be stopped between any two.
 
-The order of steps is that of blixard/reconcile/departing.py, arriving.py, migration_loop.py,
+The order of steps is that of blixard/reconcile/migration/source.py, arriving.py, migration_loop.py,
 old_disk_loop.py and worker.py; which of them comes is what the real `next_step` and `plan` say. A
 program is begun anew for each step and given the answers that it had.
 """
@@ -12,15 +12,15 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from blixard.hypervisor.contract.backend import DomainState, Observation
 from blixard.model import command as c
 from blixard.model.operation import OperationRecord, OperationState
 from blixard.model.record import VmRecord
 from blixard.model.vm import Power
-from blixard.reconcile.departing import ATTEMPTS
-from blixard.reconcile.migrations import Step, end_state, runs_there, why_stay
-from blixard.reconcile.plan import Plan, plan, report
-from blixard.reconcile.plan import Step as WorkerStep
-from blixard.vm.backend import DomainState, Observation
+from blixard.reconcile.migration.plan import Step, end_state, runs_there, why_stay
+from blixard.reconcile.migration.source import ATTEMPTS
+from blixard.reconcile.vm.plan import Plan, plan, report
+from blixard.reconcile.vm.plan import Step as WorkerStep
 from tests.sim.moves.cluster import VM
 from tests.sim.moves.hypervisor import ENDED, FAILED, SENT
 from tests.sim.moves.world import Guest
@@ -53,7 +53,7 @@ class Here(NamedTuple):
 
 
 def advance(one: OperationRecord, state: OperationState, **more: Any) -> Propose:
-    """As :func:`blixard.reconcile.arriving.advance`."""
+    """As :func:`blixard.reconcile.migration.target.advance`."""
     return Propose(
         c.AdvanceOperation(id=one.id, seen=one.state, state=state, turn=one.turn, **more)
     )

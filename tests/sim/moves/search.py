@@ -9,7 +9,7 @@ from msgspec import UNSET
 
 from blixard.model.operation import OperationRecord
 from blixard.model.vm import Power
-from blixard.reconcile.deadlines import why_waiting
+from blixard.reconcile.migration.deadlines import why_waiting
 from blixard.state.cluster import ClusterState
 from tests.sim.moves import hypervisor
 from tests.sim.moves.cluster import NODES, VM, States

@@ -8,8 +8,8 @@ from random import Random
 from blixard.consensus.core.messages import ConfState
 from blixard.model import command as c
 from blixard.model.member import VOTERS_MAX, EnrolmentRecord, MemberRecord, MemberRole
-from blixard.reconcile.clock_loop import ClockLoop, ClockPorts
-from blixard.reconcile.member_loop import MemberLoop, MemberPorts
+from blixard.reconcile.cluster.clock_loop import ClockLoop, ClockPorts
+from blixard.reconcile.cluster.member_loop import MemberLoop, MemberPorts
 from blixard.state.cluster import ClusterState
 from tests.sim.nodes.clients import say
 from tests.sim.nodes.process import Process, node_name

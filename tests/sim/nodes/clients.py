@@ -18,7 +18,7 @@ from blixard.model.record import ImageRecord, NodeRecord, Outcome, VmRecord, VmR
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.schema.methods import BY_KEY, Effect, Method
 from blixard.security.principal import Principal
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from tests.sim.core_invariants import Violation
 from tests.sim.nodes.history import History
 from tests.sim.nodes.process import Process, node_name

@@ -12,7 +12,7 @@ from blixard.consensus.raft.ports import Inbound, Inbox, Placed
 from blixard.consensus.storage.raft.receiving import Offer
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 from blixard.model.errors import BlixardError, Code
-from blixard.reconcile.clocks import Clocks
+from blixard.reconcile.cluster.clock_skew import Clocks
 from tests.sim.core_invariants import ElectionSafety
 from tests.sim.nodes.clock import SECOND, Clock, Loop
 from tests.sim.nodes.options import Options

@@ -27,7 +27,7 @@ from blixard.consensus.storage.raft import view
 from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import Effect
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.services.pipeline import Pipeline
 from blixard.state import apply as rules
 from blixard.state import codec, results

@@ -10,14 +10,14 @@ from random import Random
 from typing import Any
 
 from blixard.consensus.raft.engine import RaftEngine
-from blixard.reconcile.clock_loop import ClockLoop
-from blixard.reconcile.clocks import Clocks
-from blixard.reconcile.member_loop import MemberLoop
+from blixard.hypervisor.host.layout import Layout
+from blixard.reconcile.cluster.clock_loop import ClockLoop
+from blixard.reconcile.cluster.clock_skew import Clocks
+from blixard.reconcile.cluster.member_loop import MemberLoop
 from blixard.security.secretbox import SecretBox
-from blixard.services.coming import Coming
-from blixard.services.core import Core
+from blixard.services.base.context import Core
+from blixard.services.base.pending_placements import Coming
 from blixard.services.pipeline import Pipeline
-from blixard.vm.layout import Layout
 from tests.sim.core_watch import Invariants, Watch
 from tests.sim.nodes.clock import Clock, Loop
 from tests.sim.nodes.disk import Disk

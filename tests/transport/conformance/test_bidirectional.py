@@ -12,7 +12,7 @@ from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import method
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from tests.transport.conformance.conftest import MAX_REQUEST_BYTES
 from tests.transport.conformance.test_calls import LIST, nothing
 from tests.transport.conformance.test_errors import same

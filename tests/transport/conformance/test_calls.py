@@ -15,7 +15,7 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import VmSpec
 from blixard.schema.methods import METHODS, Effect, Kind, Method, method
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from tests.support.samples import sample
 from tests.support.scripted import STREAM_ITEMS
 from tests.transport.conformance.conftest import MAX_REQUEST_BYTES

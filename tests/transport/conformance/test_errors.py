@@ -12,7 +12,7 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import NicSpec, VmSpec
 from blixard.schema.methods import Method, method
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from tests.transport.conformance.test_calls import CREATE, LIST, UPLOAD, pieces
 from tests.transport.conformance.wires import Opened, Setting
 

@@ -12,7 +12,7 @@ import pytest
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.schema.methods import Kind, Method, method
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.transport.limits import MIB, Limits
 from tests.transport.conformance.wires import Opened, Setting
 

@@ -10,7 +10,7 @@ import pytest
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from tests.support.scripted import ScriptedDispatcher
 from tests.transport.conformance.test_calls import LIST, UPLOAD
 from tests.transport.conformance.test_errors import CONSOLE

@@ -16,7 +16,7 @@ from blixard.observability.metrics import Metrics
 from blixard.security.identity import from_member
 from blixard.security.pki import NodeCredentials
 from blixard.security.principal import Principal
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.services.routing import Peers
 from blixard.transport.endpoint import Endpoint
 from blixard.transport.grpc import GrpcClient, GrpcServer

@@ -24,7 +24,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.schema import convert
 from blixard.schema.descriptors import message_class
 from blixard.schema.methods import METHODS, method
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.transport.grpc import GrpcClient, GrpcServer
 from tests.support.certificates import certificates
 from tests.support.scripted import TOKEN, ScriptedDispatcher

@@ -12,7 +12,7 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import ListVmsRequest
 from blixard.schema.methods import method
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.transport.http.client import HttpClient
 from blixard.transport.http.server import HttpServer
 from tests.support.samples import sample

@@ -12,7 +12,7 @@ from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import method
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.transport.limits import Limits
 from tests.support.clock import LoopClock
 from tests.support.raw_http import PATIENCE, Raw

@@ -13,7 +13,7 @@ from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import METHODS, Kind, method
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.transport.status import GRPC_STATUS, HTTP_STATUS
 from tests.support.raw_http import Raw
 from tests.support.scripted import ScriptedDispatcher

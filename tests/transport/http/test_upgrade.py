@@ -11,7 +11,7 @@ import pytest
 
 from blixard.model import requests as r
 from blixard.model.base import Value
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.transport.http.server import HttpServer
 from blixard.transport.limits import Limits
 from tests.support.scripted import ScriptedDispatcher

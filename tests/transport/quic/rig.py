@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from blixard.security.pki import NodeCredentials
-from blixard.services.call import Dispatcher
+from blixard.services.base.call import Dispatcher
 from blixard.transport.admission import Admission
 from blixard.transport.calls import Observer, unobserved
 from blixard.transport.limits import Limits

@@ -9,7 +9,7 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.schema import convert
 from blixard.schema.methods import method
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.transport.limits import MIB, Limits
 from blixard.transport.quic import framing
 from blixard.transport.quic.framing import Frames, Head

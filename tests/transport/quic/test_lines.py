@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from blixard.config.settings import Cluster, Settings
-from blixard.daemon.quic import QuicListener
+from blixard.daemon.peers.quic import QuicListener
 from blixard.model.errors import BlixardError, Code
 from blixard.transport.admission import Admission
 from blixard.transport.calls import unobserved
@@ -115,7 +115,7 @@ async def test_a_node_that_stops_does_not_wait_for_the_lines_of_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """They have no end; calls have."""
-    monkeypatch.setattr("blixard.daemon.quic.GRACE_SECONDS", 3600.0)
+    monkeypatch.setattr("blixard.daemon.peers.quic.GRACE_SECONDS", 3600.0)
 
     async def answer(
         member: int, purpose: str, address: str, frames: AsyncIterator[bytes], write: Write

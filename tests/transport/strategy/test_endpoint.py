@@ -16,7 +16,7 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transport import CircuitState, ServiceGroup, TransportKind
 from blixard.schema.methods import Method, method
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.transport.endpoint import Endpoint
 from blixard.transport.strategy.link import Patience
 from blixard.transport.unreachable import Unreachable

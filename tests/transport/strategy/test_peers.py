@@ -15,7 +15,7 @@ from blixard.model.transport import CircuitState, ServiceGroup, TransportKind, T
 from blixard.observability.metrics import Metrics
 from blixard.schema.methods import Method, method
 from blixard.security.principal import Principal
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.transport.quic.families import alpn
 from blixard.transport.quic.members import QuicMembers
 from blixard.transport.strategy.peers import StrategicPeers

@@ -7,7 +7,7 @@ from contextlib import aclosing
 from typing import Any
 
 from blixard.model.base import Value
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from blixard.transport import carrying
 from blixard.transport.admission import origin_of
 from blixard.transport.calls import Origin

@@ -14,7 +14,7 @@ from blixard.consensus.raft.ports import Inbox, Placed
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
-from blixard.services.call import Dispatcher
+from blixard.services.base.call import Dispatcher
 from blixard.transport.address_book import AddressBook
 from blixard.transport.calls import Observer, unobserved
 from blixard.transport.grpc.handlers import Methods

@@ -16,7 +16,7 @@ from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import Method, method
 from blixard.security.principal import Principal
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from tests.support.scripted import ScriptedDispatcher
 from tests.support.tasks import begin
 from tests.transport.grpc.peer.relay import Relay

@@ -1,0 +1,1 @@
+"""Commands for tokens, client certificates, policies, quotas and the audit log."""

@@ -1,0 +1,157 @@
+"""``blixard audit``: lists audit records, and verifies the audit log's hash chains."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from blixard.cli.base.failures import Failed
+from blixard.cli.base.options import command
+from blixard.cli.base.session import Session
+from blixard.cli.base.tables import table
+from blixard.cli.base.values import seconds
+from blixard.cli.views.records import moment
+from blixard.model.errors import BlixardError, Code
+
+if TYPE_CHECKING:
+    from blixard.model.audit import AuditChain, AuditEvent
+
+FIELDS_SHOWN = 120
+
+app = typer.Typer(help="Read the audit log, and verify a node's.")
+
+
+@command(app, "list")
+async def list_(
+    session: Session,
+    since: Annotated[
+        int | None,
+        typer.Option(parser=seconds, metavar="TIME", help="How far back: 90m, 12h, 7d."),
+    ] = None,
+    until: Annotated[
+        int | None,
+        typer.Option(parser=seconds, metavar="TIME", help="As --since: nothing that is newer."),
+    ] = None,
+    vm: Annotated[
+        str, typer.Option(metavar="NAME", help="Of one VM, by a name that it has or had.")
+    ] = "",
+    who: Annotated[
+        str, typer.Option(metavar="NAME", help="By one caller: ci, token:ci, unix:root.")
+    ] = "",
+    tenant: Annotated[str, typer.Option(metavar="TENANT", help="Of one tenant's things.")] = "",
+    method: Annotated[str, typer.Option(metavar="METHOD", help="One method, as DeleteVm.")] = "",
+    result: Annotated[
+        str, typer.Option(metavar="RESULT", help="ok, refused, or a code as permission_denied.")
+    ] = "",
+) -> None:
+    """List changes and denied calls of all nodes by time; takes role auditor or admin.
+
+    Example: blixard audit list --who contractor --since 7d
+    """
+    now = time.time()
+    found = session.client.audit_events(
+        since_ms=0 if since is None else int((now - since) * 1000),
+        until_ms=0 if until is None else int((now - until) * 1000),
+        vm=vm,
+        principal=who,
+        tenant=tenant,
+        method=method,
+        result=result,
+    )
+    events = [event async for event in found]
+    names = [f"{event.chain}/{event.sequence}" for event in events]
+    session.show_list(events, names, lambda: event_table(events))
+    if unread := [event.resource.removeprefix("node/") for event in events if not event.chain]:
+        session.note(f"no answer from {', '.join(unread)}: calls that it denied are not listed")
+
+
+@command(app, "verify")
+async def verify(
+    session: Session,
+    directory: Annotated[
+        Path | None,
+        typer.Option(
+            "--dir",
+            metavar="DIRECTORY",
+            help="A copy of DATA_DIR/audit to read here; no daemon is asked.",
+        ),
+    ] = None,
+    archives: Annotated[
+        list[Path] | None,
+        typer.Option(
+            "--archive",
+            metavar="DIRECTORY",
+            help="With --dir: where older files are, from the first record on. Repeatable.",
+        ),
+    ] = None,
+) -> None:
+    """Check both hash chains; the exit code is 1 where one is broken."""
+    if archives and directory is None:
+        raise typer.BadParameter("only with --dir, which it belongs to", param_hint="--archive")
+    if directory is None:
+        chains = (await session.client.verify_audit()).chains
+    else:
+        chains = await asyncio.to_thread(_verify_files, directory, archives or [])
+    session.show_list(chains, [chain.name for chain in chains], lambda: chain_table(chains))
+    if broken := [f"{chain.name}: {chain.problem}" for chain in chains if chain.problem]:
+        error = BlixardError(Code.FAILED_PRECONDITION, f"the audit log is broken: {broken[0]}")
+        raise Failed(error, "keep a copy of the files before anything else")
+
+
+def _verify_files(directory: Path, archives: list[Path]) -> tuple[AuditChain, ...]:
+    from blixard.security.audit import files  # noqa: PLC0415 - only this command reads files
+    from blixard.security.audit.trail import NAMES  # noqa: PLC0415
+
+    for path in (directory, *archives):
+        if not path.is_dir():
+            raise BlixardError(Code.NOT_FOUND, f"{path} is not a directory")
+    try:
+        return tuple(files.verify(directory, name, archives) for name in NAMES)
+    except OSError as error:
+        raise BlixardError(Code.FAILED_PRECONDITION, f"{directory}: {error}") from error
+
+
+def event_table(events: list[AuditEvent]) -> str:
+    """Format audit records as a table."""
+    headers = ("TIME", "WHO", "CALLER", "METHOD", "RESOURCE", "FIELDS", "RESULT")
+    return table(
+        headers,
+        (
+            (
+                moment(event.at_ms),
+                f"{event.principal} from {event.address}" if event.address else event.principal,
+                event.caller,
+                event.method,
+                event.resource,
+                _short(",".join(event.fields)),
+                event.code if event.count == 1 else f"{event.code} ({event.count} times)",
+            )
+            for event in events
+        ),
+    )
+
+
+def _short(text: str) -> str:
+    """Shorten text, such as a policy, to one line. ``-o json`` shows the full text."""
+    text = " ".join(text.split())
+    return text if len(text) <= FIELDS_SHOWN else f"{text[: FIELDS_SHOWN - 3]}..."
+
+
+def chain_table(chains: tuple[AuditChain, ...]) -> str:
+    """Format hash chains as a table, with the last hash so that it can be recorded elsewhere."""
+    headers = ("CHAIN", "FROM", "TO RECORD", "LAST HASH", "PROBLEM")
+    rows = (
+        (
+            chain.name,
+            str(chain.first_sequence),
+            str(chain.sequence),
+            chain.hash,
+            chain.problem or "none",
+        )
+        for chain in chains
+    )
+    return table(headers, rows)

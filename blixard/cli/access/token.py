@@ -1,0 +1,117 @@
+"""``blixard token``: manages API tokens for the TLS endpoints."""
+
+from __future__ import annotations
+
+import re
+import time
+from typing import Annotated
+
+import typer
+
+from blixard.cli.base.options import command
+from blixard.cli.base.session import Session
+from blixard.cli.base.values import seconds
+from blixard.cli.views.records import moment, token_state, token_table
+from blixard.model.cluster import Role
+from blixard.model.errors import BlixardError, Code
+
+app = typer.Typer(help="Create and revoke API tokens.")
+
+_ID = re.compile(r"[0-9a-f]{12}")
+_USE = """\
+note: this token is shown once; who has it is {role}{until}. To use it from another machine:
+  export BLIXARD_ENDPOINT=https://{host}:8001
+  export BLIXARD_TOKEN=TOKEN
+  export BLIXARD_CA_FILE=CA_CERTIFICATE   # a copy of the node's /var/lib/blixard/ca.pem"""
+
+
+Delegated = Annotated[
+    bool,
+    typer.Option(
+        "--delegated",
+        help="With --tenant: role admin makes and revokes these tenants' tokens, and auditor reads "
+        "their part of the audit log.",
+    ),
+]
+
+
+@command(app, "create")
+async def create(
+    session: Session,
+    name: Annotated[str, typer.Option(metavar="NAME", help="Who or what will use it.")],
+    role: Annotated[Role, typer.Option(help="What it may do.")],
+    ttl: Annotated[
+        int | None,
+        typer.Option(
+            parser=seconds,
+            metavar="TIME",
+            help="How long it is valid: 12h, 30d. Default: for ever.",
+        ),
+    ] = None,
+    tenant: Annotated[
+        list[str] | None,
+        typer.Option(metavar="TENANT", help="It acts for this one alone; repeatable."),
+    ] = None,
+    delegated: Delegated = False,
+) -> None:
+    """Create an API token and write it to standard output, once."""
+    warn_of_no_end(session, ttl)
+    text = await session.client.create_token(
+        name, role, ttl_seconds=ttl or 0, tenants=tenant or (), delegated=delegated
+    )
+    session.show({"name": name, "role": role.value, "token": text}, lambda: f"{text}\n")
+    host = session.client.addresses[0].host or "NODE"
+    until = f" until {moment(_now_ms() + ttl * 1000)}" if ttl else ""
+    session.note(_USE.format(role=role.value, host=host, until=until))
+
+
+@command(app, "list")
+async def list_(
+    session: Session,
+    all_: Annotated[
+        bool, typer.Option("--all", help="Those too that were revoked or have expired.")
+    ] = False,
+) -> None:
+    """List tokens; their secrets are kept nowhere."""
+    now_ms, tokens = _now_ms(), await session.client.tokens()
+    if not all_:
+        tokens = tuple(token for token in tokens if token_state(token, now_ms) == "active")
+    session.show_list(tokens, [token.id for token in tokens], lambda: token_table(tokens, now_ms))
+
+
+@command(app, "revoke", asks="Revoke token {which}")
+async def revoke(
+    session: Session,
+    which: Annotated[
+        str, typer.Argument(metavar="TOKEN", help="Its id or name, as blixard token list shows.")
+    ],
+) -> None:
+    """Revoke a token; it stops working at once."""
+    revoked = await session.client.revoke_token(await _id(session, which))
+    session.result(revoked, f"{revoked.id} ({revoked.name}) is revoked")
+
+
+def warn_of_no_end(session: Session, ttl: int | None) -> None:
+    """Warn that ``--ttl 0`` means no expiry, not immediate expiry."""
+    if ttl == 0:
+        session.note(
+            "blixard: warning: --ttl 0 sets no end, as if there were no --ttl: the end is when "
+            "somebody revokes it"
+        )
+
+
+async def _id(session: Session, which: str) -> str:
+    """Return a token's ID, given the ID itself or the name of an active token.
+
+    :raises BlixardError: NOT_FOUND.
+    """
+    if _ID.fullmatch(which):
+        return which
+    for known in await session.client.tokens():
+        if known.name == which and token_state(known, _now_ms()) == "active":
+            return known.id
+    raise BlixardError(Code.NOT_FOUND, f"no good token is called {which}", field="name")
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000

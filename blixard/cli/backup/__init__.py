@@ -1,0 +1,1 @@
+"""Commands for VM backups and their schedules. Start with `commands`."""

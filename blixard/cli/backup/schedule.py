@@ -1,0 +1,226 @@
+"""``blixard vm backup schedule``: manages scheduled backups and their retention."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from typing import Annotated, Any
+
+import typer
+from msgspec.structs import asdict
+
+from blixard.cli.base.options import command
+from blixard.cli.base.session import Session
+from blixard.cli.base.tables import owned, pairs, table
+from blixard.cli.base.values import mapping, seconds
+from blixard.cli.views import records as views
+from blixard.model.requests import RetainedBackup
+from blixard.model.schedule import BackupSchedule, BackupScheduleSpec, Retention, ScheduledVm
+from blixard.model.sizes import format_bytes
+
+app = typer.Typer(help="Have backups taken, and old ones removed, by themselves.")
+
+Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the schedule.")]
+
+
+def _count(help_text: str) -> Any:
+    return typer.Option(min=0, metavar="N", help=help_text)
+
+
+@command(app, "set")
+async def set_(
+    session: Session,
+    name: Name,
+    vm: Annotated[
+        list[str] | None, typer.Option(metavar="NAME,...", help="These VMs; can be repeated.")
+    ] = None,
+    label: Annotated[
+        list[str] | None, typer.Option(metavar="KEY=VALUE", help="The VMs with this label.")
+    ] = None,
+    all_vms: Annotated[bool, typer.Option("--all", help="All VMs, and those to come.")] = False,
+    store: Annotated[
+        str | None, typer.Option(metavar="NAME", help="Where to, if there are several stores.")
+    ] = None,
+    every: Annotated[
+        int | None,
+        typer.Option(parser=seconds, metavar="DURATION", help="So often, as 6h; first at once."),
+    ] = None,
+    at: Annotated[
+        list[str] | None, typer.Option(metavar="TIME,...", help="At these times, as 02:30 or 9pm.")
+    ] = None,
+    weekdays: Annotated[
+        list[str] | None,
+        typer.Option(metavar="DAY,...", help="With --at: on these days, as sun, mon-fri or daily."),
+    ] = None,
+    time_zone: Annotated[
+        str | None, typer.Option(metavar="ZONE", help="As Europe/Berlin; at first UTC.")
+    ] = None,
+    keep_last: Annotated[int | None, _count("Keep the newest so many of each VM.")] = None,
+    keep_daily: Annotated[int | None, _count("Keep the newest of so many days.")] = None,
+    keep_weekly: Annotated[int | None, _count("Keep the newest of so many weeks.")] = None,
+    keep_monthly: Annotated[int | None, _count("Keep the newest of so many months.")] = None,
+    paused: Annotated[
+        bool | None, typer.Option("--pause/--resume", help="Take none for now, or go on.")
+    ] = None,
+    tenant: Annotated[
+        str, typer.Option(metavar="NAME", help="A new schedule has this tenant's VMs alone.")
+    ] = "",
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show it, change nothing.")] = False,
+) -> None:
+    """Make a schedule, or change one; what is not given stays. Without --keep-*, all are kept.
+
+    Example: blixard vm backup schedule set nightly --all --at 02:30 --keep-daily 7
+    """
+    options: dict[str, Any] = {
+        "vms": vm and tuple(part.strip() for names in vm for part in names.split(",")),
+        "labels": label and mapping(label, "--label"),
+        "all_vms": all_vms or None,
+        "store": store,
+        "every_seconds": every,
+        "at": at and tuple(at),
+        "weekdays": weekdays and tuple(weekdays),
+        "time_zone": time_zone,
+        "paused": paused,
+    }
+    counts = {
+        "last": keep_last,
+        "daily": keep_daily,
+        "weekly": keep_weekly,
+        "monthly": keep_monthly,
+    }
+    given = {field: value for field, value in options.items() if value is not None}
+    keep = {rule: count for rule, count in counts.items() if count is not None}
+    if not given and not keep:
+        raise typer.BadParameter("say which VMs, and when", param_hint="--all, --at, --every ...")
+    reply = await session.client.set_backup_schedule(
+        BackupScheduleSpec(name=name, keep=Retention(**keep), **given),
+        update_mask=[*given, *(f"keep.{rule}" for rule in keep)],
+        tenant=tenant,
+        dry_run=dry_run,
+    )
+    done = ("would be set" if dry_run else "is set") if reply.changed else "is as it was"
+    shown = "" if reply.schedule is None else _details(reply.schedule)
+    session.result(reply, f"schedule {name} {done}", *shown.splitlines())
+
+
+@command(app, "list")
+async def list_(
+    session: Session,
+    tenant: Annotated[str, typer.Option(metavar="NAME", help="Only this tenant's.")] = "",
+) -> None:
+    """Show the schedules, and how they stand."""
+    schedules = await session.client.backup_schedules(tenant=tenant)
+    session.show_list(
+        schedules, [schedule.spec.name for schedule in schedules], lambda: _table(schedules)
+    )
+
+
+@command(app, "show")
+async def show(session: Session, name: Name) -> None:
+    """Show a schedule, and how it last went for each VM."""
+    schedule = await session.client.backup_schedule(name)
+    session.show(schedule, lambda: f"{_details(schedule)}\n{_vm_table(schedule.vms)}")
+
+
+@command(app, "delete", asks="Delete schedule {name}")
+async def delete(session: Session, name: Name) -> None:
+    """Delete a schedule. Its backups stay."""
+    await session.client.delete_backup_schedule(name)
+    session.result({"name": name}, f"schedule {name} is deleted; its backups stay")
+
+
+@command(app, "prune")
+async def prune(
+    session: Session,
+    name: Name,
+    node: Annotated[
+        str, typer.Option(metavar="NAME", help="The node that opens the store, if not this one.")
+    ] = "",
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show what would go, and remove nothing.")
+    ] = False,
+) -> None:
+    """Remove the backups that a schedule does not keep, as it does after each new one."""
+    reply = await session.client.prune_backup_schedule(name, node=node, dry_run=dry_run)
+    gone = sum(not retained.kept_by for retained in reply.backups)
+    freed = f"removed, {format_bytes(reply.freed_bytes)} freed"
+    summary = f"{gone} of {len(reply.backups)} backups {'would be removed' if dry_run else freed}"
+    session.result(reply, *_pruned(reply.backups).splitlines(), summary)
+
+
+def _table(schedules: Sequence[BackupSchedule]) -> str:
+    rows = (
+        (
+            schedule.spec.name,
+            _which(schedule.spec),
+            schedule.spec.store,
+            _when(schedule.spec),
+            views.moment(schedule.next_at_ms) or "paused",
+            _standing(schedule.vms),
+        )
+        for schedule in schedules
+    )
+    headers = ("NAME", "VMS", "STORE", "WHEN", "NEXT", "STATE")
+    return owned(headers, rows, (schedule.tenant for schedule in schedules))
+
+
+def _details(schedule: BackupSchedule) -> str:
+    spec = schedule.spec
+    keeps = ", ".join(f"{rule} {count}" for rule, count in asdict(spec.keep).items() if count)
+    return pairs(
+        (
+            ("VMs", f"{_which(spec)} ({_standing(schedule.vms)})"),
+            ("tenant", schedule.tenant),
+            ("store", spec.store),
+            ("when", _when(spec)),
+            ("keeps", keeps or "all"),
+            ("next", views.moment(schedule.next_at_ms) or "paused"),
+            ("set by", schedule.author),
+        )
+    )
+
+
+def _vm_table(vms: Iterable[ScheduledVm]) -> str:
+    rows = (
+        (
+            vm.name,
+            vm.node,
+            vm.state.value + (", overdue" if vm.overdue else ""),
+            vm.backup,
+            views.moment(vm.retry_at_ms or vm.due_at_ms),
+            vm.message,
+        )
+        for vm in vms
+    )
+    return table(("VM", "NODE", "STATE", "LAST BACKUP", "DUE", "MESSAGE"), rows)
+
+
+def _pruned(backups: Iterable[RetainedBackup]) -> str:
+    rows = (
+        (
+            retained.backup.name,
+            retained.backup.id,
+            views.moment(retained.backup.created_at_ms),
+            f"stays: {', '.join(retained.kept_by)}" if retained.kept_by else "goes",
+        )
+        for retained in backups
+    )
+    return table(("VM", "BACKUP", "TAKEN", "RETENTION"), rows)
+
+
+def _which(spec: BackupScheduleSpec) -> str:
+    return ", ".join(spec.vms) or views.mapping(spec.labels) or "all"
+
+
+def _when(spec: BackupScheduleSpec) -> str:
+    if spec.at:
+        return f"{','.join(spec.weekdays) or 'daily'} {','.join(spec.at)} {spec.time_zone}"
+    units = (("d", 86400), ("h", 3600), ("m", 60), ("s", 1))
+    unit, length = next(pair for pair in units if spec.every_seconds % pair[1] == 0)
+    return f"every {spec.every_seconds // length}{unit}"
+
+
+def _standing(vms: Sequence[ScheduledVm]) -> str:
+    counts = Counter(vm.state.value for vm in vms)
+    counts["overdue"] = sum(vm.overdue for vm in vms)
+    return ", ".join(f"{count} {state}" for state, count in counts.items() if count) or "no VMs"

@@ -1,0 +1,3 @@
+"""What all commands share: options, the session, output, errors and prompts. Start with
+`session`.
+"""

@@ -1,0 +1,122 @@
+"""Holds the state of one command run: its client and its output."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import sys
+from collections.abc import Callable, Sequence
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from blixard.cli.base import preload
+from blixard.cli.base.encodings import is_unicode
+from blixard.cli.base.settings import Output, Settings
+
+if TYPE_CHECKING:
+    from blixard.client.aio import AsyncClient
+
+_NOT_ASCII = re.compile(r"[^\x00-\x7f]+")
+
+
+class Session:
+    """The context of a running command.
+
+    `vm`, `image` and `member` are the names that the command acts on, which hints use after an
+    error. `new` is a VM's new name. `failure_code` overrides the exit code for all operational
+    errors, for commands in which the usual codes have another meaning.
+    """
+
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        self.vm = ""
+        self.new = ""
+        self.image = ""
+        self.member = ""
+        self.failure_code: int | None = None
+
+    @cached_property
+    def client(self) -> AsyncClient:
+        """The client. It is created on first use, because some commands make no calls."""
+        from blixard.client.address import DEFAULT_ENDPOINT  # noqa: PLC0415
+        from blixard.client.aio import AsyncClient  # noqa: PLC0415 - a third of the startup time
+        from blixard.client.retry import RetryPolicy  # noqa: PLC0415
+
+        preload.aiohttp()
+        return AsyncClient(
+            self.settings.endpoint or DEFAULT_ENDPOINT,
+            token=(self.settings.token or "").strip(),  # an env file may add a CR
+            ca_file=self.settings.ca_file or "",
+            caller=os.environ.get("BLIXARD_CALLER", ""),
+            cert_file=os.environ.get("BLIXARD_CERT_FILE", ""),
+            retry=RetryPolicy(attempts=3),  # interactive: wait half a second at most
+            members=False,  # the process exits before it could use them
+            on_warning=lambda text: self.note(f"blixard: warning: {text}"),
+        )
+
+    @property
+    def plain(self) -> bool:
+        """Whether results are printed as text instead of JSON or YAML."""
+        return self.settings.output in {None, Output.TABLE}
+
+    def say(self, line: str) -> None:
+        """Print a status line, unless --quiet is given or the output is JSON or YAML."""
+        if self.plain and not self.settings.quiet:
+            sys.stdout.write(f"{line}\n")
+
+    def note(self, line: str) -> None:
+        """Print a line to standard error, unless --quiet is given."""
+        if not self.settings.quiet:
+            sys.stderr.write(f"{line}\n")
+
+    def show(self, value: object, text: Callable[[], str]) -> None:
+        """Print `value` as JSON or YAML, or print the result of `text`."""
+        sys.stdout.write(text() if self.plain else dump(value, self.settings.output))
+
+    def show_list(
+        self, values: Sequence[object], names: Sequence[str], text: Callable[[], str]
+    ) -> None:
+        """Print a list of results. With --quiet, print only their names."""
+        if self.plain and self.settings.quiet:
+            sys.stdout.write("".join(f"{name}\n" for name in names))
+        else:
+            self.show(list(values), text)
+
+    def result(self, value: object, *lines: str) -> None:
+        """Print the result of a change: `value` as JSON or YAML, or the status `lines`."""
+        if self.plain:
+            for line in lines:
+                self.say(line)
+        else:
+            sys.stdout.write(dump(value, self.settings.output))
+
+    def about(self, vm: str) -> Session:
+        """Return a session for one of several VMs, which shares this session's client."""
+        session = Session(self.settings)
+        session.client = self.client
+        session.vm = vm
+        return session
+
+    async def close(self) -> None:
+        """Close the client if it was created."""
+        if "client" in self.__dict__:
+            await self.client.close()
+
+
+def dump(value: object, output: Output | None) -> str:
+    """Format a value as JSON or YAML, with the API's field names.
+
+    Parsers expect UTF-8, so if standard output has another encoding, non-ASCII text is escaped.
+    """
+    import msgspec  # noqa: PLC0415 - needed only for JSON or YAML output
+
+    unicode = is_unicode(sys.stdout)
+    if output is Output.YAML:
+        import yaml  # noqa: PLC0415
+
+        plain = msgspec.to_builtins(value)
+        text: str = yaml.safe_dump(plain, sort_keys=False, allow_unicode=unicode)
+        return text
+    text = msgspec.json.format(msgspec.json.encode(value), indent=2).decode() + "\n"
+    return text if unicode else _NOT_ASCII.sub(lambda found: json.dumps(found[0])[1:-1], text)

@@ -1,0 +1,202 @@
+"""Defines the options for a VM's fields, with help and validation from the VM field table."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+import typer
+from msgspec.structs import replace
+
+from blixard.cli.base.completion import image_references, volume_names
+from blixard.cli.base.values import mapping, seconds, size_mib, text_file
+from blixard.model.placement import PlacementSpec
+from blixard.model.sizes import format_mib
+from blixard.model.validate import vm_spec
+from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
+from blixard.model.vm_fields import BY_NAME, Change, FieldType
+
+_EXAMPLE_MIB = {"memory_mib": "--memory 2GiB", "disk_mib": "--disk 20GiB"}
+_WHEN = {Change.REBOOT: "Changes take effect at the next start."}
+
+
+def field_help(name: str) -> str:
+    """Return a field's help text: its description, its default, and when a change takes effect."""
+    field = BY_NAME[name]
+    parts = [field.help]
+    if field.default_text:
+        parts.append(f"A new VM's default: {field.default_text}.")
+    elif field.default not in {None, ""} and field.type is not FieldType.BOOLEAN:
+        size = field.unit == "MiB" and isinstance(field.default, int)
+        shown = format_mib(int(field.default or 0)) if size else field.default
+        parts.append(f"A new VM's default: {shown}.")
+    if field.change in _WHEN:
+        when = _WHEN[field.change]
+        parts.append(f"Other {when[0].lower()}{when[1:]}" if field.redefines else when)
+    if name in _EXAMPLE_MIB:
+        parts.append(f"Example: {_EXAMPLE_MIB[name]}.")
+    return " ".join(parts)
+
+
+def _size(name: str) -> Any:
+    return typer.Option(parser=size_mib, metavar="SIZE", help=field_help(name))
+
+
+ImageName = Annotated[
+    str,
+    typer.Option(
+        "--image",
+        metavar="IMAGE",
+        help=field_help("image"),
+        autocompletion=image_references,
+    ),
+]
+Vcpus = Annotated[int | None, typer.Option("--vcpus", metavar="N", help=field_help("vcpus"))]
+Memory = Annotated[int | None, _size("memory_mib")]
+Disk = Annotated[int | None, _size("disk_mib")]
+Description = Annotated[
+    str | None, typer.Option("--description", metavar="TEXT", help=field_help("description"))
+]
+Labels = Annotated[
+    list[str] | None,
+    typer.Option("--label", metavar="KEY=VALUE", help=f"{field_help('labels')} Repeatable."),
+]
+Hostname = Annotated[
+    str | None, typer.Option("--hostname", metavar="NAME", help=field_help("hostname"))
+]
+UserData = Annotated[
+    str | None,
+    typer.Option(
+        "--user-data",
+        parser=text_file,
+        metavar="FILE",
+        help=f"{field_help('user_data')} - reads standard input.",
+    ),
+]
+NetworkConfig = Annotated[
+    str | None,
+    typer.Option(
+        "--network-config", parser=text_file, metavar="FILE", help=field_help("network_config")
+    ),
+]
+Volumes = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--volume",
+        metavar="NAME[,size=SIZE][,read-only]",
+        help=f"{field_help('disks')} Repeatable. Example: --volume data,size=10GiB.",
+        autocompletion=volume_names,
+    ),
+]
+Cdrom = Annotated[
+    str | None,
+    typer.Option(
+        "--cdrom", metavar="IMAGE", help=field_help("cdrom"), autocompletion=image_references
+    ),
+]
+
+
+BootFirmware = Annotated[
+    Firmware | None, typer.Option("--firmware", help=field_help("firmware"), show_default=False)
+]
+Screen = Annotated[
+    Graphics | None, typer.Option("--graphics", help=field_help("graphics"), show_default=False)
+]
+MaxVcpus = Annotated[
+    int | None, typer.Option("--max-vcpus", metavar="N", help=field_help("max_vcpus"))
+]
+MaxMemory = Annotated[
+    int | None,
+    typer.Option(
+        "--max-memory", parser=size_mib, metavar="SIZE", help=field_help("max_memory_mib")
+    ),
+]
+Starts = Annotated[
+    Autostart | None, typer.Option("--autostart", help=field_help("autostart"), show_default=False)
+]
+StartOrder = Annotated[
+    int | None,
+    typer.Option("--autostart-order", metavar="N", help=field_help("autostart_order")),
+]
+StartDelay = Annotated[
+    int | None,
+    typer.Option(
+        "--autostart-delay",
+        parser=seconds,
+        metavar="TIME",
+        help=field_help("autostart_delay_seconds"),
+    ),
+]
+
+
+Apart = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--apart",
+        metavar="GROUP",
+        help="Never on a node with another VM that says the same. Repeatable.",
+    ),
+]
+Together = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--together",
+        metavar="GROUP",
+        help="Always on the node of the other VMs that say the same. Repeatable.",
+    ),
+]
+PreferApart = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--prefer-apart", metavar="GROUP", help="As --apart, where that is possible. Repeatable."
+    ),
+]
+PreferTogether = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--prefer-together",
+        metavar="GROUP",
+        help="As --together, where that is possible. Repeatable.",
+    ),
+]
+NodeLabels = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--node-label", metavar="KEY=VALUE", help="Only on nodes with this label. Repeatable."
+    ),
+]
+
+
+def placement(
+    apart: list[str] | None,
+    together: list[str] | None,
+    prefer_apart: list[str] | None,
+    prefer_together: list[str] | None,
+    node_label: list[str] | None,
+    *,
+    had: PlacementSpec | None = None,
+) -> PlacementSpec | None:
+    """Return the placement constraints from the options, or None if no option is given.
+
+    Constraints that are not given are taken from `had`.
+    """
+    given: dict[str, Any] = {
+        "apart": apart,
+        "together": together,
+        "prefer_apart": prefer_apart,
+        "prefer_together": prefer_together,
+    }
+    changes: dict[str, Any] = {name: tuple(groups) for name, groups in given.items() if groups}
+    if node_label:
+        changes["node_labels"] = mapping(node_label, "--node-label")
+    return replace(had or PlacementSpec(), **changes) if changes else None
+
+
+def given_spec(**given: Any) -> tuple[VmSpec, tuple[str, ...]]:
+    """Return a spec of the fields that are not None, and their names except ``name``.
+
+    :raises BlixardError: INVALID_ARGUMENT for the first invalid field.
+    """
+    fields = {name: value for name, value in given.items() if value is not None}
+    spec = VmSpec(**fields)
+    vm_spec(spec, frozenset(fields))
+    return spec, tuple(name for name in fields if name != "name")

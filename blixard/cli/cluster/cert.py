@@ -1,0 +1,133 @@
+"""``blixard cert``: shows and renews member certificates, and shows the CA certificate."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from typing import Annotated
+
+import typer
+
+from blixard.cli.base.failures import FAILED
+from blixard.cli.base.options import command
+from blixard.cli.base.session import Session
+from blixard.cli.base.tables import pairs, table
+from blixard.cli.views.records import moment
+from blixard.model.errors import BlixardError
+from blixard.model.requests import MemberCertificateReply
+
+app = typer.Typer(help="See and renew members' certificates, and make some to call with.")
+
+AT_ONCE = 16
+ANSWER_SECONDS = 10.0
+
+Name = Annotated[
+    str, typer.Argument(metavar="NAME", help="A member. Default: the node that is asked.")
+]
+
+
+@command(app, "show")
+async def show(
+    session: Session,
+    name: Name = "",
+    everybody: Annotated[
+        bool, typer.Option("--all", help="Ask all members. Exits 1 where one does not answer.")
+    ] = False,
+) -> None:
+    """Show a member's certificate and the CA's: names, fingerprints, how long they are valid.
+
+    Also while the cluster cannot decide anything, for lack of a majority.
+    """
+    if everybody:
+        if name:
+            raise typer.BadParameter("not together with a NAME", param_hint="--all")
+        await _show_all(session)
+        return
+    session.member = name
+    found = await session.client.member_certificate(name)
+    session.show(found, lambda: f"{found.name}\n" if session.settings.quiet else _details(found))
+
+
+@command(app, "renew")
+async def renew(session: Session, name: Name = "") -> None:
+    """Replace a member's certificate now. Nothing is interrupted.
+
+    This is not needed to keep it valid: members renew theirs by themselves, in time.
+    """
+    session.member = name
+    made = await session.client.renew_certificate(name)
+    until = moment(made.certificate.not_after_ms)
+    session.result(made, f"{made.name} has a new certificate, valid until {until}")
+
+
+async def _show_all(session: Session) -> None:
+    names = [member.name for member in (await session.client.members()).members]
+    slots = asyncio.Semaphore(AT_ONCE)
+
+    async def ask(name: str) -> MemberCertificateReply | BlixardError:
+        async with slots:
+            try:
+                return await session.client.member_certificate(name, timeout_seconds=ANSWER_SECONDS)
+            except BlixardError as error:
+                return error
+
+    answers = await asyncio.gather(*map(ask, names))
+    found = [reply for reply in answers if isinstance(reply, MemberCertificateReply)]
+    session.show_list(found, [reply.name for reply in found], lambda: _table(found))
+    for name, answer in zip(names, answers, strict=True):
+        if isinstance(answer, BlixardError):
+            session.note(f"{name} did not answer: {answer.message}")
+    if len(found) < len(names):
+        raise typer.Exit(FAILED)
+
+
+def _details(found: MemberCertificateReply) -> str:
+    own, ca = found.certificate, found.ca
+    member = pairs(
+        (
+            ("member", found.name),
+            ("number", str(found.id)),
+            ("peer id", found.peer_id or "none yet"),
+            ("names", ", ".join(own.names)),
+            ("serial", own.serial),
+            ("sha256", own.sha256),
+            ("valid from", moment(own.not_before_ms)),
+            ("valid until", moment(own.not_after_ms)),
+            ("renewed from", _renewed(found)),
+        )
+    )
+    authority = pairs(
+        (
+            ("ca sha256", ca.sha256),
+            ("valid until", moment(ca.not_after_ms)),
+            ("ca key", "on this member" if found.has_ca_key else "with the voters"),
+        )
+    )
+    return f"{member}\n{authority}"
+
+
+def _table(found: Iterable[MemberCertificateReply]) -> str:
+    headers: Sequence[str] = (
+        "NAME",
+        "VALID UNTIL",
+        "RENEWED FROM",
+        "CA KEY",
+        "SHA256",
+        "CA SHA256",
+    )
+    rows = (
+        (
+            reply.name,
+            moment(reply.certificate.not_after_ms),
+            _renewed(reply),
+            "yes" if reply.has_ca_key else "no",
+            reply.certificate.sha256[:16],
+            reply.ca.sha256[:16],
+        )
+        for reply in found
+    )
+    return table(headers, rows)
+
+
+def _renewed(found: MemberCertificateReply) -> str:
+    return moment(found.renews_at_ms) or "never: the CA ends as well"

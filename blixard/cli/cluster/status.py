@@ -1,0 +1,62 @@
+"""``blixard status`` and ``blixard version``."""
+
+from __future__ import annotations
+
+import typer
+from msgspec.structs import replace
+
+import blixard
+from blixard.cli.base.failures import FAILED
+from blixard.cli.base.options import command
+from blixard.cli.base.session import Session
+from blixard.cli.views.records import cluster_details
+from blixard.model.cluster import Member
+from blixard.model.errors import BlixardError, Code
+from blixard.model.requests import GetClusterStatusReply
+
+
+def add_to(app: typer.Typer) -> None:
+    """Register the top-level commands."""
+    command(app, "status")(status)
+    command(app, "version")(version)
+
+
+async def status(session: Session) -> None:
+    """Show the cluster. Exits 1 where it is not ready, 3 where nobody answers."""
+    health = await session.client.health()
+    cluster = GetClusterStatusReply()
+    members: tuple[Member, ...] = ()
+    try:
+        cluster = await session.client.status()
+        members = await _members(session)
+    except BlixardError as error:
+        if error.code is not Code.UNAVAILABLE:
+            raise
+        if health.healthy:  # the node is partitioned, or the cluster has lost quorum
+            health = replace(health, healthy=False, message=error.message)
+    session.show(
+        {
+            "ready": health.healthy,
+            "message": health.message,
+            "cluster": cluster,
+            "members": members,
+        },
+        lambda: "" if session.settings.quiet else cluster_details(cluster, health, members),
+    )
+    if not health.healthy:
+        raise typer.Exit(FAILED)
+
+
+async def _members(session: Session) -> tuple[Member, ...]:
+    """Return the members, or an empty tuple if the consensus engine has no membership."""
+    try:
+        return (await session.client.members()).members
+    except BlixardError as error:
+        if error.code is not Code.UNSUPPORTED:
+            raise
+        return ()
+
+
+async def version(session: Session) -> None:
+    """Show the version of this command."""
+    session.show({"version": blixard.__version__}, lambda: f"blixard {blixard.__version__}\n")

@@ -1,0 +1,264 @@
+"""``blixard vm exec`` and ``blixard vm cp``: run programs and copy files via the guest agent."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import posixpath
+import re
+import sys
+from contextlib import aclosing
+from pathlib import Path
+from typing import Annotated, NamedTuple
+
+import typer
+
+from blixard.cli.base import stdout
+from blixard.cli.base.completion import vm_names
+from blixard.cli.base.options import command
+from blixard.cli.base.progress import transferring
+from blixard.cli.base.session import Session
+from blixard.cli.base.values import mapping, seconds
+from blixard.client.directories import DirectoryCopy
+from blixard.model.errors import BlixardError, Code
+from blixard.model.requests import CopyFromVmReply, CopyToVmReply, ExecInVmReply
+from blixard.model.sizes import format_bytes
+
+FAILURE = 255
+"""Exit code of ``exec`` if the program did not run or its status is unknown, as with ssh."""
+
+SIGNALLED = 128
+_LEFT_OUT_SHOWN = 20
+_STDIN_MAX = (1 << 20) + 1  # one byte over the limit, so that the daemon reports the error
+
+_IN_GUEST = re.compile(r"([a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?):(/.*)", re.DOTALL)
+
+
+def add_to(app: typer.Typer) -> None:
+    """Register the commands."""
+    command(app, "exec")(exec_)
+    command(app, "cp")(cp)
+
+
+async def exec_(
+    session: Session,
+    name: Annotated[
+        str, typer.Argument(metavar="NAME", help="Name of the VM.", autocompletion=vm_names)
+    ],
+    argv: Annotated[
+        list[str], typer.Argument(metavar="-- COMMAND [ARGUMENT]...", help="What to run.")
+    ],
+    env: Annotated[
+        list[str] | None, typer.Option(metavar="NAME=VALUE", help="Set a variable; repeatable.")
+    ] = None,
+    no_stdin: Annotated[
+        bool, typer.Option("--no-stdin", "-n", help="Do not read standard input.")
+    ] = False,
+    patience: Annotated[
+        int | None,
+        typer.Option(
+            "--timeout", parser=seconds, metavar="TIME", help="Kill it after so long. Default: 1m."
+        ),
+    ] = None,
+) -> None:
+    """Run a program in a VM through its guest agent, as root; its exit code becomes this one's.
+
+    Standard input is passed on unless it is a terminal. 128 and the signal's number where a
+    signal ended it, 255 where it did not run.
+
+    Example: blixard vm exec web1 -- systemctl is-active nginx
+    """
+    session.vm, session.failure_code = name, FAILURE
+    given = b"" if no_stdin or sys.stdin.isatty() else await _read_all(sys.stdin.fileno())
+    items = session.client.exec_vm(
+        name,
+        argv,
+        stdin=given,
+        environment=mapping(env, "--env"),
+        timeout_seconds=patience or 0,
+    )
+    kept = ExecInVmReply()
+    async with aclosing(items):
+        async for item in items:
+            kept = _joined(kept, item) if not session.plain else item
+            if session.plain:
+                await stdout.write(item.stdout)
+                await stdout.write(item.stderr, sys.stderr)
+    if not session.plain:
+        session.show(kept, str)
+    if kept.truncated:
+        session.note(f"the program in {name} was killed: it printed more than is taken")
+    code = SIGNALLED + kept.signal if kept.signal else kept.exit_code
+    raise typer.Exit(code if kept.exited else FAILURE)
+
+
+def _joined(kept: ExecInVmReply, item: ExecInVmReply) -> ExecInVmReply:
+    return ExecInVmReply(
+        stdout=kept.stdout + item.stdout,
+        stderr=kept.stderr + item.stderr,
+        exited=item.exited,
+        exit_code=item.exit_code,
+        signal=item.signal,
+        truncated=item.truncated,
+    )
+
+
+async def cp(
+    session: Session,
+    source: Annotated[str, typer.Argument(metavar="SOURCE", help="PATH, or NAME:/PATH in a VM.")],
+    target: Annotated[str, typer.Argument(metavar="TARGET", help="NAME:/PATH in a VM, or PATH.")],
+    mode: Annotated[
+        str, typer.Option(metavar="OCTAL", help="Permissions in the VM. Default: the file's.")
+    ] = "",
+    recursive: Annotated[
+        bool, typer.Option("--recursive", "-r", help="Copy a directory with all that is in it.")
+    ] = False,
+) -> None:
+    """Copy a file or a directory into a VM or out of one, through its guest agent.
+
+    A target that ends with / , or is a directory here, keeps the source's name. A file that is
+    there is replaced, once all of the new one has arrived; a directory keeps what else is in it.
+
+    Example: blixard vm cp site.conf web1:/etc/nginx/conf.d/
+    """
+    guest_target, guest_source = _place(target), _place(source)
+    if (guest_target is None) == (guest_source is None):
+        raise typer.BadParameter(
+            "one side is a file here, the other NAME:/PATH in a VM", param_hint="SOURCE TARGET"
+        )
+    permissions = _mode(mode)
+    if guest_target is not None and await asyncio.to_thread(Path(source).is_dir):
+        if not recursive:
+            raise typer.BadParameter(f"{source} is a directory: add -r", param_hint="SOURCE")
+        if mode:
+            raise typer.BadParameter("only for a file, not a directory", param_hint="--mode")
+        await _directory_to(session, source, guest_target)
+        return
+    if (
+        guest_source is not None
+        and recursive
+        and not mode
+        and await _directory_from(session, guest_source, target)
+    ):
+        return
+    reply: CopyToVmReply | CopyFromVmReply
+    if guest_target is not None:
+        path = (
+            guest_target.path + Path(source).name
+            if guest_target.path.endswith("/")
+            else guest_target.path
+        )
+        session.vm = guest_target.name
+        target = f"{guest_target.name}:{path}"
+        with transferring(target, quiet=session.settings.quiet) as report:
+            reply = await session.client.copy_to_vm(
+                source, guest_target.name, path, mode=permissions, progress=report
+            )
+    else:
+        assert guest_source is not None
+        if mode:
+            raise typer.BadParameter("only for a file that goes into a VM", param_hint="--mode")
+        session.vm = guest_source.name
+        local = Path(target)
+        if target.endswith("/") or await asyncio.to_thread(local.is_dir):
+            local /= posixpath.basename(guest_source.path)
+        target = str(local)
+        with transferring(target, quiet=session.settings.quiet) as report:
+            reply = await session.client.copy_from_vm(
+                guest_source.name, guest_source.path, local, overwrite=True, progress=report
+            )
+    if not reply.verified:
+        session.note(f"VM {session.vm} has no sha256sum: its side of the copy is not verified")
+    size = format_bytes(reply.size_bytes)
+    session.result(reply, f"{source} is in {target} ({size}, sha256 {reply.sha256})")
+
+
+async def _directory_to(session: Session, source: str, there: _Place) -> None:
+    session.vm, path = there.name, there.path
+    if path.endswith("/"):
+        path += _last_name(source)
+    target = f"{there.name}:{path}"
+    with transferring(target, quiet=session.settings.quiet) as report:
+        copy = await session.client.copy_directory_to_vm(source, there.name, path, progress=report)
+    _tell(session, copy, source, target)
+
+
+async def _directory_from(session: Session, here: _Place, target: str) -> bool:
+    """Copy a directory from a guest. Return False, without copying, if the source is a file."""
+    session.vm, local = here.name, Path(target)
+    if target.endswith("/") or await asyncio.to_thread(local.is_dir):
+        local /= _last_name(here.path)
+    try:
+        with transferring(str(local), quiet=session.settings.quiet) as report:
+            copy = await session.client.copy_directory_from_vm(
+                here.name, here.path, local, progress=report
+            )
+    except BlixardError as error:
+        if (error.code, error.field) == (Code.INVALID_ARGUMENT, "directory"):
+            return False
+        raise
+    _tell(session, copy, f"{here.name}:{here.path}", str(local))
+    return True
+
+
+def _last_name(path: str) -> str:
+    """Return a directory's name in the target, or '' for ``DIR/.``, which copies its contents."""
+    name = posixpath.basename(path.rstrip("/"))
+    return "" if name in {".", ".."} else name
+
+
+def _tell(session: Session, copy: DirectoryCopy, source: str, target: str) -> None:
+    for why in copy.left_out[:_LEFT_OUT_SHOWN]:
+        session.note(f"left out: {why}")
+    if (more := len(copy.left_out) - _LEFT_OUT_SHOWN) > 0:
+        session.note(f"left out: {more} more, which -o json lists")
+    if not copy.verified:
+        session.note(f"VM {session.vm} has no sha256sum: its side of the copy is not verified")
+    files = f"{copy.files} file{'' if copy.files == 1 else 's'}"
+    session.result(copy, f"{source} is in {target} ({files}, {format_bytes(copy.size_bytes)})")
+
+
+class _Place(NamedTuple):
+    """A file in a VM."""
+
+    name: str
+    path: str
+
+
+def _place(text: str) -> _Place | None:
+    """Parse NAME:/PATH, or return None for a local path. ``./a:/b`` is always local."""
+    match = _IN_GUEST.fullmatch(text)
+    return None if match is None else _Place(match[1], match[2])
+
+
+def _mode(text: str) -> int | None:
+    if not text:
+        return None
+    if not re.fullmatch(r"[0-7]{3,4}", text):
+        raise typer.BadParameter(f"{text!r} is not octal, as in 644 or 0755", param_hint="--mode")
+    return int(text, 8)
+
+
+async def _read_all(fd: int) -> bytes:
+    """Read standard input to its end or past the limit. The read can be cancelled."""
+    data = b""
+    while len(data) < _STDIN_MAX:
+        await _readable(fd)
+        part = await asyncio.to_thread(os.read, fd, _STDIN_MAX - len(data))
+        if not part:
+            break
+        data += part
+    return data
+
+
+async def _readable(fd: int) -> None:
+    loop = asyncio.get_running_loop()
+    ready = asyncio.Event()
+    try:
+        loop.add_reader(fd, ready.set)
+    except PermissionError:
+        return  # epoll refuses regular files: they are always readable
+    try:
+        await ready.wait()
+    finally:
+        loop.remove_reader(fd)

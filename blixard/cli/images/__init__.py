@@ -1,0 +1,1 @@
+"""Commands for images and their replicas. Start with `commands`."""

@@ -1,0 +1,159 @@
+"""``blixard image``: lists, shows, exports, verifies and deletes images."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from blixard.cli.base.completion import image_references
+from blixard.cli.base.options import OfTenant, command
+from blixard.cli.base.parallel import raise_for, side_by_side
+from blixard.cli.base.progress import transferring
+from blixard.cli.base.session import Session
+from blixard.cli.base.values import image_parts
+from blixard.cli.images import import_
+from blixard.cli.images import replicas as image_copies
+from blixard.cli.images.replicas import Reference, chosen
+from blixard.cli.views.records import image_details, image_table
+from blixard.model.errors import BlixardError, Code
+from blixard.model.image import Placing
+from blixard.model.requests import ImageTransfer
+from blixard.model.sizes import format_bytes
+
+app = typer.Typer(help="Import and look at VM images.")
+
+
+import_.add_to(app)
+
+
+@command(app, "list")
+async def list_(
+    session: Session,
+    name: Annotated[str, typer.Option(metavar="NAME", help="Only versions of this image.")] = "",
+    tenant: OfTenant = "",
+) -> None:
+    """List images."""
+    images = await session.client.images(name=name, tenant=tenant)
+    names = [f"{image.name}:{image.version}" for image in images]
+    session.show_list(images, names, lambda: image_table(images))
+
+
+@command(app, "show")
+async def show(session: Session, reference: Reference) -> None:
+    """Show everything about an image; without a version, its newest."""
+    session.image = reference
+    name, _, version = reference.partition(":")
+    image = await session.client.image(name, version=version)
+    due: tuple[ImageTransfer, ...] = ()
+    if image.placing != Placing() or image.damaged_on:
+        found = await session.client.image_transfers(name, version=image.version)
+        due = tuple(transfer for transfer in found.transfers if transfer.reason)
+    session.show(image, lambda: image_details(image, due))
+
+
+@command(app, "export")
+async def export(
+    session: Session,
+    reference: Reference,
+    file: Annotated[Path, typer.Argument(metavar="FILE", help="The file to write.")],
+    force: Annotated[bool, typer.Option("--force", help="Replace FILE where it exists.")] = False,
+) -> None:
+    """Write an image to a file here; it appears only when its hash is right."""
+    name, version = await chosen(session, reference)
+    with transferring(session.image, quiet=session.settings.quiet) as report:
+        image = await session.client.export_image(
+            name, version, file, overwrite=force, progress=report
+        )
+    size = format_bytes(image.size_bytes)
+    session.result(image, f"{session.image} is in {file} ({size}, sha256 {image.sha256})")
+
+
+@command(app, "verify")
+async def verify(
+    session: Session,
+    reference: Annotated[
+        str,
+        typer.Argument(
+            metavar="NAME[:VERSION]",
+            help="The image to verify.",
+            autocompletion=image_references,
+        ),
+    ] = "",
+    all_: Annotated[bool, typer.Option("--all", help="Every image of the cluster.")] = False,
+) -> None:
+    """Read images back from the node's disk and compare their hash; 1 where one is damaged.
+
+    No new VM starts from a damaged copy. The node fetches it again from another one that has it
+    whole; where none has, import the same content again.
+    """
+    if bool(reference) == all_:
+        raise typer.BadParameter("give an image or --all", param_hint="NAME[:VERSION]")
+    if all_:
+        # Images with the same content need to be verified only once.
+        known = {image.sha256: image for image in await session.client.images()}
+        names = sorted(f"{image.name}:{image.version}" for image in known.values())
+    else:
+        await chosen(session, reference)
+        names = [session.image]
+    found = {name: await _verified(session, name) for name in names}
+    session.show_list(
+        [{"image": name, "problem": problem} for name, problem in found.items()],
+        [name for name, problem in found.items() if problem],
+        lambda: "".join(
+            f"{name} {f'is damaged: {problem}' if problem else 'is intact'}\n"
+            for name, problem in found.items()
+        ),
+    )
+    if bad := sum(map(bool, found.values())):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"damaged images: {bad} of {len(found)}; they come again from nodes that have them "
+            "whole; where there is none, import the same content again",
+        )
+
+
+@command(app, "delete", asks="Delete image {references}")
+async def delete(
+    session: Session,
+    references: Annotated[
+        list[str],
+        typer.Argument(metavar="NAME:VERSION", help="Images.", autocompletion=image_references),
+    ],
+) -> None:
+    """Delete images that no VM uses. One that cannot go does not keep the others."""
+    parts = {reference: image_parts(reference) for reference in references}
+    if len(parts) == 1:
+        session.image = references[0]
+        reply = await session.client.delete_image(*parts[session.image])
+        session.result(reply, f"{session.image} is deleted")
+        return
+    under_way = {reference: session.about("") for reference in parts}
+    for reference, about in under_way.items():
+        about.image = reference
+    done, failed = await side_by_side(
+        under_way, lambda reference: session.client.delete_image(*parts[reference])
+    )
+    session.result(list(done.values()), *(f"{reference} is deleted" for reference in done))
+    raise_for(failed, list(parts))
+
+
+image_copies.add_to(app)
+
+
+async def _verified(session: Session, reference: str) -> str:
+    """Verify an image, and return a description of its damage, or ''."""
+    name, version = image_parts(reference)
+    last = None
+    with transferring(reference, quiet=session.settings.quiet) as report:
+        async with aclosing(session.client.verify_image(name, version)) as items:
+            async for item in items:
+                report(item.done_bytes, item.total_bytes)
+                last = item
+    if last is None or not last.done:
+        raise BlixardError(
+            Code.INTERNAL, f"the verification of {reference} ended without a verdict"
+        )
+    return last.problem

@@ -1,0 +1,235 @@
+"""``blixard image import``: imports from a file, standard input, the node's disk or a URL."""
+
+from __future__ import annotations
+
+import asyncio
+import getpass
+import os
+import re
+import signal
+import sys
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from blixard.cli.base.options import command
+from blixard.cli.base.progress import StepReport, stepping
+from blixard.cli.base.session import Session
+from blixard.cli.base.values import mapping
+from blixard.config.text_files import TooLarge, read_text
+from blixard.model import checksums
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.image import ImageFormat
+from blixard.model.requests import ImageReply, ImportProgress
+from blixard.model.saved_text import NotText
+from blixard.model.sizes import format_bytes
+
+PASSWORD_VARIABLE = "BLIXARD_SOURCE_PASSWORD"  # noqa: S105 - a variable name
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the command to ``blixard image``."""
+    command(app, "import")(import_)
+
+
+async def import_(
+    session: Session,
+    name: Annotated[str, typer.Option(metavar="NAME", help="Name of the image.")],
+    version: Annotated[str, typer.Option(metavar="VERSION", help="Version of the image.")],
+    source: Annotated[
+        str,
+        typer.Argument(
+            metavar="[FILE|URL|-]",
+            help="A file on this machine, an http, https or sftp URL to fetch, or - for standard "
+            "input.",
+        ),
+    ] = "",
+    on_node: Annotated[
+        str, typer.Option("--on-node", metavar="PATH", help="A file on the node instead.")
+    ] = "",
+    checksum: Annotated[
+        str,
+        typer.Option(
+            "--checksum",
+            "--sha256",
+            "--sha512",
+            metavar="SUM",
+            help="Refuse any other file. A SHA-256 or SHA-512, a line or a file of SHA256SUMS or "
+            "SHA512SUMS, or with a URL the https address of one.",
+        ),
+    ] = "",
+    format_: Annotated[
+        ImageFormat | None, typer.Option("--format", help="What the image is. Default: detect it.")
+    ] = None,
+    metadata: Annotated[
+        list[str] | None, typer.Option(metavar="KEY=VALUE", help="Free text; repeatable.")
+    ] = None,
+    tenant: Annotated[
+        str,
+        typer.Option(
+            metavar="TENANT",
+            help="Whose it is to be: 'shared' is for everybody to use. "
+            "Default: your token's tenant, or 'default'.",
+        ),
+    ] = "",
+    user: Annotated[
+        str,
+        typer.Option(
+            metavar="NAME[:PASSWORD]",
+            help=f"Log in to the URL's server. Without a password, {PASSWORD_VARIABLE} has it, "
+            "or it is asked for.",
+        ),
+    ] = "",
+    header: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="'NAME: VALUE'",
+            help="Send it to the URL's server; repeatable. @FILE has one in each line, where ps "
+            "does not show it.",
+        ),
+    ] = None,
+) -> None:
+    """Import a disk under a name and a version, which mean these bytes for ever.
+
+    It may be raw, qcow2, vmdk, vdi, vhd or vhdx; compressed by xz, gzip, zstd or bzip2; in a tar,
+    a zip or an OVA. After an interruption, the same command goes on where that one was.
+    """
+    if bool(source) == bool(on_node):
+        raise typer.BadParameter("give a FILE here, a URL, or --on-node PATH", param_hint="FILE")
+    if (user or header) and not is_url(source):
+        raise typer.BadParameter("they are for a URL", param_hint="--user, --header")
+    if source == "-" and sys.stdin.isatty():
+        raise typer.BadParameter("- reads a pipe or a file, not the terminal", param_hint="FILE")
+    session.image = f"{name}:{version}"
+    notes = mapping(metadata, "--metadata")
+    checksum = await asyncio.to_thread(_checksum, checksum, _file_name(source or on_node))
+    headers = await asyncio.to_thread(_headers, header or [])
+    username, password = _login(user)
+    client = session.client
+    with stepping(session.image, quiet=session.settings.quiet) as report:
+        if on_node:
+            items = client.share_image(
+                on_node,
+                name,
+                version,
+                format=format_,
+                checksum=checksum,
+                metadata=notes,
+                tenant=tenant,
+            )
+            reply = await _finish(items, report)
+        elif is_url(source):
+            items = client.fetch_image(
+                source,
+                name,
+                version,
+                format=format_,
+                checksum=checksum,
+                metadata=notes,
+                tenant=tenant,
+                username=username,
+                password=password,
+                headers=headers,
+            )
+            reply = await _finish(items, report)
+        else:
+            reply = await client.upload_image(
+                sys.stdin.buffer if source == "-" else Path(source),
+                name,
+                version,
+                format=format_,
+                checksum=checksum,
+                metadata=notes,
+                progress=lambda done, total: report("", done, total),
+                on_step=report,
+                tenant=tenant,
+            )
+    session.result(reply, _line(session.image, reply))
+
+
+def is_url(source: str) -> bool:
+    """Return whether the text is a URL of any scheme. ``./a://b`` is always a file."""
+    return re.match(r"[A-Za-z][A-Za-z0-9+.-]*://", source) is not None
+
+
+def _line(reference: str, reply: ImageReply) -> str:
+    image = reply.image
+    size = f" ({format_bytes(image.size_bytes)}, sha256 {image.sha256})" if image else ""
+    made = f" from {image.source.form}" if image and image.source and image.source.form else ""
+    same = f", with the content of {reply.same_as}, which is stored once" if reply.same_as else ""
+    done = f"is imported{made}" if reply.changed else "was there already"
+    return f"{reference} {done}{size}{same}"
+
+
+def _file_name(source: str) -> str:
+    if is_url(source):
+        return checksums.name_in(source)
+    return "" if source == "-" else source.rpartition("/")[2]
+
+
+def _checksum(given: str, file_name: str) -> str:
+    """Return the checksum to pass to the client, looking it up if `given` is a local list."""
+    if not given or checksums.is_url(given):
+        return given
+    if os.path.exists(given):  # noqa: PTH110 - pathlib raises for a name that is too long
+        given = _text(given, "checksum") or " "
+    elif re.fullmatch(r"[^\s:]*(SUM|sum|\.sha\d*$|/)[^\s:]*", given):
+        raise invalid("checksum", f"there is no file {given}")
+    found = checksums.parse(given, file_name)
+    return found.sha256 or found.sha512
+
+
+def _text(path: str, field: str) -> str:
+    try:
+        return read_text(Path(path))
+    except OSError as error:
+        raise invalid(field, f"cannot read {path}: {error.strerror}") from error
+    except (TooLarge, NotText) as error:
+        raise invalid(field, f"{path}: {error}") from error
+
+
+def _headers(given: list[str]) -> dict[str, str]:
+    headers = {}
+    for item in given:
+        lines = _text(item[1:], "headers").splitlines() if item.startswith("@") else [item]
+        for line in filter(str.strip, lines):
+            name, colon, value = line.partition(":")
+            if not colon:
+                raise typer.BadParameter("a header is 'NAME: VALUE'", param_hint="--header")
+            headers[name.strip()] = value.strip()
+    return headers
+
+
+def _login(user: str) -> tuple[str, str]:
+    name, colon, password = user.partition(":")
+    if colon or not user:
+        return name, password
+    if PASSWORD_VARIABLE in os.environ:
+        return name, os.environ[PASSWORD_VARIABLE]
+    if not sys.stdin.isatty():
+        raise typer.BadParameter(
+            f"nobody is here to ask for the password: set {PASSWORD_VARIABLE}", param_hint="--user"
+        )
+    # With the event loop's SIGINT handler, Ctrl-C would not interrupt the prompt.
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        return name, getpass.getpass(f"Password of {name}: ")
+    except EOFError:
+        raise typer.Exit(1) from None
+    finally:
+        signal.signal(signal.SIGINT, before)
+
+
+async def _finish(items: AsyncGenerator[ImportProgress, None], report: StepReport) -> ImageReply:
+    """Report an import's progress, and return its final result."""
+    last = None
+    async with aclosing(items):
+        async for item in items:
+            report(item.step, item.done_bytes, item.total_bytes)
+            last = item
+    if last is None or last.image is None:
+        raise BlixardError(Code.INTERNAL, "the import ended without an image")
+    return ImageReply(image=last.image, changed=last.changed, same_as=last.same_as)

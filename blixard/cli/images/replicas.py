@@ -1,0 +1,307 @@
+"""``blixard image share``, ``prefetch``, ``pin`` and related commands: manage image replicas."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+from typing import Annotated
+
+import msgspec
+import typer
+
+from blixard.cli.base.completion import image_references
+from blixard.cli.base.options import command
+from blixard.cli.base.session import Session
+from blixard.cli.base.tables import pairs, table
+from blixard.cli.base.values import image_parts, seconds
+from blixard.cli.views.records import moment
+from blixard.cli.views.transfers import moving, transfer_table
+from blixard.model.errors import BlixardError, Code
+from blixard.model.image import ImageRules
+from blixard.model.requests import ImageReply, ImageTransfer, ListVmImageCopiesReply
+from blixard.model.sizes import format_bytes
+from blixard.model.transfer import TransferPhase
+
+Reference = Annotated[
+    str,
+    typer.Argument(metavar="NAME[:VERSION]", help="An image.", autocompletion=image_references),
+]
+OneVersion = Annotated[
+    str,
+    typer.Argument(metavar="NAME:VERSION", help="An image.", autocompletion=image_references),
+]
+Nodes = Annotated[
+    list[str],
+    typer.Argument(metavar="NODE", help="Nodes by name, by a label as KEY=VALUE, or 'all'."),
+]
+AnyNodes = Annotated[
+    list[str] | None,
+    typer.Argument(metavar="NODE", help="As for pin. Default: wherever it was asked for."),
+]
+Node = Annotated[str, typer.Option(metavar="NODE", help="Default: the node that is asked.")]
+Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the copies are there.")]
+Patience = Annotated[
+    int | None,
+    typer.Option("--timeout", parser=seconds, metavar="TIME", help="How long to wait: 90s, 1h."),
+]
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the commands to ``blixard image``."""
+
+    @command(app, "share")
+    async def share(
+        session: Session,
+        reference: Reference,
+        replicas: Annotated[
+            int, typer.Option(min=0, metavar="N", help="So many; 0: as the rules say.")
+        ],
+        wait: Wait = True,
+        patience: Patience = None,
+    ) -> None:
+        """Have copies of an image on several nodes, spread over regions and zones."""
+        name, version = await chosen(session, reference)
+        reply = await session.client.replicate_image(name, version, replicas)
+        await _settled(session, reply, session.image, wait, patience)
+
+    @command(app, "prefetch")
+    async def prefetch(
+        session: Session,
+        reference: Reference,
+        nodes: AnyNodes = None,
+        cancel: Annotated[bool, typer.Option("--cancel", help="Take such orders back.")] = False,
+        wait: Wait = True,
+        patience: Patience = None,
+    ) -> None:
+        """Have nodes fetch an image before a VM needs it.
+
+        Example: blixard image prefetch debian:13.1 node2 zone=b
+        """
+        if not (nodes or cancel):
+            raise typer.BadParameter("on which nodes? A name, KEY=VALUE or all", param_hint="NODE")
+        # Cancelling needs an explicit version: the newest may not be the version that was
+        # requested.
+        parts = _parts(session, reference) if cancel else await chosen(session, reference)
+        on = _selectors(nodes or [])
+        reply = await session.client.prefetch_image(*parts, on, cancel=cancel)
+        await _settled(session, reply, session.image, wait and not cancel, patience)
+
+    @command(app, "pin")
+    async def pin(
+        session: Session,
+        reference: Reference,
+        nodes: Nodes,
+        wait: Wait = True,
+        patience: Patience = None,
+    ) -> None:
+        """Have nodes fetch an image, and keep it until it is unpinned."""
+        name, version = await chosen(session, reference)
+        reply = await session.client.pin_image(name, version, _selectors(nodes))
+        await _settled(session, reply, session.image, wait, patience)
+
+    @command(app, "unpin")
+    async def unpin(session: Session, reference: OneVersion, nodes: AnyNodes = None) -> None:
+        """Let copies go again when nobody needs them."""
+        name, version = _parts(session, reference)
+        reply = await session.client.unpin_image(name, version, _selectors(nodes or []))
+        session.result(reply, _said(reply, reference))
+
+    @command(app, "drop")
+    async def drop(session: Session, reference: OneVersion, node: Node = "") -> None:
+        """Remove a node's copy of an image. The last one stays, and what a VM needs."""
+        name, version = _parts(session, reference)
+        reply = await session.client.drop_image_copy(name, version, node=node)
+        session.result(reply, _said(reply, reference))
+
+    @command(app, "copies")
+    async def copies(session: Session, node: Node = "") -> None:
+        """Show what a node has in its image store, and why."""
+        found = await session.client.image_copies(node=node)
+        session.show(found, lambda: _store(found))
+
+    @command(app, "transfers")
+    async def transfers(
+        session: Session,
+        reference: Annotated[
+            str,
+            typer.Argument(
+                metavar="NAME[:VERSION]", help="One image.", autocompletion=image_references
+            ),
+        ] = "",
+        node: Annotated[str, typer.Option(metavar="NODE", help="Only those to this node.")] = "",
+        follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on showing them.")] = False,
+        cancel: Annotated[
+            bool, typer.Option("--cancel", help="End the transfer of the image to the node.")
+        ] = False,
+    ) -> None:
+        """Show which images are on their way to which nodes, who sends them, and why."""
+        session.image = reference
+        name, _, version = reference.partition(":")
+        if cancel:
+            name, version = _parts(session, reference)
+            changed = await session.client.cancel_image_transfer(name, version, node=node)
+            status = "is cancelled" if changed else "was not under way"
+            session.result({"changed": changed}, f"the transfer of {reference} {status}")
+        elif follow:
+            await _follow(session, name, version, node)
+        else:
+            found = await session.client.image_transfers(name, version=version, node=node)
+            _tell_silent(session, found.silent)
+            shown = found.transfers
+            session.show_list(
+                shown, [transfer.image for transfer in shown], lambda: transfer_table(shown)
+            )
+
+    @command(app, "rules")
+    async def rules(
+        session: Session,
+        replicas: Annotated[
+            int | None, typer.Option(min=1, metavar="N", help="So many copies of each image.")
+        ] = None,
+        predict: Annotated[
+            bool | None,
+            typer.Option("--predict/--no-predict", help="Fetch what a node will probably need."),
+        ] = None,
+        unused_days: Annotated[
+            int | None,
+            typer.Option(
+                min=0, metavar="N", help="Spare copies go after so many days unused; 0: never."
+            ),
+        ] = None,
+        versions: Annotated[
+            int | None,
+            typer.Option(
+                min=0, metavar="N", help="They go when so many newer versions are there; 0: never."
+            ),
+        ] = None,
+    ) -> None:
+        """Show how the cluster keeps copies of images, or change it."""
+        given = {
+            "replicas": replicas,
+            "predict": predict,
+            "unused_days": unused_days,
+            "versions": versions,
+        }
+        changes = {key: value for key, value in given.items() if value is not None}
+        if changes:
+            wanted = msgspec.convert(changes, ImageRules)
+            reply = await session.client.set_image_rules(wanted, list(changes))
+            status = "are changed" if reply.changed else "are as they were"
+            session.result(reply, f"the rules for images {status}")
+            return
+        found = await session.client.image_rules()
+        session.show(found, lambda: _rules(found))
+
+
+async def chosen(session: Session, reference: str) -> tuple[str, str]:
+    """Return an image's name and version, by default the newest, and set `session.image`."""
+    session.image = reference
+    name, _, version = reference.partition(":")
+    if not version:
+        version = (await session.client.image(name)).version
+        session.image = f"{name}:{version}"
+    return name, version
+
+
+def _parts(session: Session, reference: str) -> tuple[str, str]:
+    session.image = reference
+    return image_parts(reference)
+
+
+def _selectors(nodes: list[str]) -> list[str]:
+    """Translate ``all`` to the API's ``*``, which a shell would expand to file names."""
+    return ["*" if node == "all" else node for node in nodes]
+
+
+async def _settled(
+    session: Session, reply: ImageReply, reference: str, wait: bool, patience: int | None
+) -> None:
+    """If `wait` is set, follow the image's transfers. Then print which nodes have the image.
+
+    :raises BlixardError: if a transfer fails or times out.
+    """
+    if wait:
+        name, _, version = reference.partition(":")
+        watched = session.client.watch_image_transfers(
+            name, version=version, until_done=True, timeout_seconds=patience or 0
+        )
+        left: tuple[ImageTransfer, ...] = ()
+        warned = set[str]()
+        with moving(quiet=session.settings.quiet) as show:
+            async with aclosing(watched) as items:
+                async for item in items:
+                    show(item.transfers)
+                    left = tuple(transfer for transfer in item.transfers if transfer.reason)
+                    for transfer in left:
+                        if transfer.lacking_bytes and transfer.node not in warned:
+                            warned.add(transfer.node)
+                            session.note(f"{reference} waits: {transfer.problem}")
+        for transfer in sorted(left, key=lambda transfer: not transfer.problem):
+            why = transfer.problem or f"it is {transfer.phase} after {patience} s"
+            raise BlixardError(
+                Code.UNAVAILABLE, f"{reference} did not come to {transfer.node}: {why}"
+            )
+        image = await session.client.image(name, version=version)
+        reply = ImageReply(image=image, changed=reply.changed)
+    session.result(reply, _said(reply, reference))
+
+
+async def _follow(session: Session, name: str, version: str, node: str) -> None:
+    """Follow transfers until interrupted: progress bars on a terminal, and a line per change."""
+    reported: dict[tuple[str, str], tuple[TransferPhase, bool]] = {}
+    watched = session.client.watch_image_transfers(name, version=version, node=node)
+    with moving(quiet=session.settings.quiet) as show:
+        async with aclosing(watched) as items:
+            async for item in items:
+                show(item.transfers)
+                for transfer in item.transfers:
+                    now = transfer.phase, transfer.lacking_bytes > 0
+                    if reported.get((transfer.image, transfer.node)) != now:
+                        reported[transfer.image, transfer.node] = now
+                        session.result(transfer, _line(transfer))
+
+
+def _line(transfer: ImageTransfer) -> str:
+    why = f" ({transfer.problem or transfer.reason})" if transfer.problem or transfer.reason else ""
+    return f"{transfer.image} to {transfer.node}: {transfer.phase.value}{why}"
+
+
+def _tell_silent(session: Session, silent: tuple[str, ...]) -> None:
+    if silent:
+        session.note(f"no answer from {', '.join(silent)}: transfers to them may be missing")
+
+
+def _said(reply: ImageReply, reference: str) -> str:
+    holders = () if reply.image is None else reply.image.holders
+    return f"{reference} is on {', '.join(holders) or 'no node'}"
+
+
+def _store(found: ListVmImageCopiesReply) -> str:
+    headers = ("IMAGES", "SIZE", "SINCE", "STATE", "WHY")
+    rows = (
+        (
+            " ".join(replica.images),
+            format_bytes(replica.allocated_bytes),
+            moment(replica.since_ms),
+            "damaged" if replica.damaged else "ok",
+            replica.reason or "may go when room is needed",
+        )
+        for replica in found.copies
+    )
+    used, free = format_bytes(found.used_bytes), format_bytes(found.free_bytes)
+    return f"{table(headers, rows)} {found.node}: {used} used, {free} free\n"
+
+
+def _rules(rules: ImageRules) -> str:
+    days, versions = rules.unused_days, rules.versions
+    reasons = (
+        f"after {days} days in which no VM was started from them" if days else "",
+        f"when {versions} newer versions are there" if versions else "",
+        "when room is needed",
+    )
+    return pairs(
+        (
+            ("copies of each image", str(rules.replicas)),
+            ("fetch what will be needed", "yes" if rules.predict else "no"),
+            ("spare copies go", "; ".join(filter(None, reasons))),
+        )
+    )

@@ -1,0 +1,1 @@
+"""Commands for migration, drain, rebalancing and operations."""

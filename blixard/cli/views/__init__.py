@@ -1,0 +1,1 @@
+"""Tables and detail views of API replies. Start with `records`."""

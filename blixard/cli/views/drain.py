@@ -1,0 +1,155 @@
+"""Formats operations on several VMs: drain, return and rebalance."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from blixard.cli.base.progress import bar_of
+from blixard.cli.base.tables import table
+from blixard.model.durations import roughly
+from blixard.model.operation import (
+    Operation,
+    OperationKind,
+    OperationState,
+    OperationStep,
+    PlannedWay,
+    StepState,
+)
+from blixard.model.sizes import format_bytes
+
+_WAYS = {
+    PlannedWay.LIVE: "while it runs",
+    PlannedWay.OFFLINE: "as it is, off",
+    PlannedWay.RESTART: "shut down for that",
+    PlannedWay.SHUT_DOWN: "is shut down",
+    PlannedWay.START: "is started",
+    PlannedWay.LEAVE: "stays",
+}
+_MOVES = frozenset({PlannedWay.LIVE, PlannedWay.OFFLINE, PlannedWay.RESTART})
+_OVER = frozenset({StepState.DONE, StepState.FAILED})
+
+
+def title(operation: Operation) -> str:
+    """Return a short description of an operation."""
+    return {
+        OperationKind.MIGRATE_VM: f"move of {operation.name}",
+        OperationKind.DRAIN_NODE: f"drain of {operation.source}",
+        OperationKind.RETURN_VMS: f"return of VMs to {operation.target}",
+        OperationKind.BALANCE_CLUSTER: "balancing",
+    }[operation.kind]
+
+
+def done_of(operation: Operation) -> str:
+    """Format how many of an operation's VMs are finished."""
+    over = sum(step.state in _OVER for step in operation.steps)
+    return f"{over} of {len(operation.steps)} VMs"
+
+
+def steps_table(operation: Operation) -> str:
+    """Format the steps as a table. The STATE column appears only if the operation has started."""
+    return table(
+        ("VM", "HOW", "TO", "SIZE", *(("STATE",) if operation.id else ()), "WHY"),
+        (
+            (
+                step.name,
+                _WAYS[step.way],
+                step.target,
+                format_bytes(step.bytes) if step.bytes else "",
+                *((step.state.value,) if operation.id else ()),
+                step.reason,
+            )
+            for step in operation.steps
+        ),
+    )
+
+
+def plan_text(operation: Operation) -> str:
+    """Format the result of a dry run."""
+    ways = Counter(step.way in _MOVES for step in operation.steps)
+    size = (
+        f", {format_bytes(operation.progress.bytes_total)}"
+        if operation.progress.bytes_total
+        else ""
+    )
+    time = f", about {roughly(operation.seconds_left)}" if operation.seconds_left else ""
+    stay = f"; {_vms(ways[False])} would not" if ways[False] else ""
+    return (
+        f"{title(operation)}: {_vms(ways[True])} would move{size}{time}{stay}\n"
+        f"{steps_table(operation)}"
+    )
+
+
+def picture(operation: Operation) -> str:
+    """Format an overall progress bar, and a line for each running step."""
+    progress = operation.progress
+    percent = min(100, 100 * progress.bytes_done // max(1, progress.bytes_total))
+    rate = progress.bytes_per_second
+    parts = (
+        done_of(operation),
+        f"{format_bytes(rate)}/s" if rate else "",
+        f"{roughly(operation.seconds_left)} left" if operation.seconds_left else "",
+    )
+    status = ", ".join(filter(None, parts))
+    running = [step for step in operation.steps if step.state is StepState.RUNNING]
+    lines = [f"  {step.name} → {step.target or _WAYS[step.way]}" for step in running]
+    if not running and operation.message:
+        lines = [f"  {operation.message}"]
+    return "\n".join([f"{title(operation)}  {bar_of(percent)} {percent:3} %  {status}", *lines])
+
+
+class Told:
+    """Tracks which finished steps of an operation have already been reported."""
+
+    def __init__(self) -> None:
+        self._over: set[tuple[str, StepState]] = set()
+
+    def lines(self, operation: Operation) -> Iterator[str]:
+        """Yield a line for each step that has finished since the last call."""
+        for step in operation.steps:
+            key = step.name, step.state
+            if step.state in _OVER and key not in self._over:
+                self._over.add(key)
+                yield _line(operation, step)
+
+
+def _line(operation: Operation, step: OperationStep) -> str:
+    why = f": {step.reason}" if step.reason else ""
+    if step.state is StepState.FAILED:
+        return f"{step.name} stays where it is{why}"
+    if step.way in _MOVES and step.target:
+        return f"{step.name} is on {step.target}"
+    if step.way is PlannedWay.SHUT_DOWN:
+        return f"{step.name} is off until {operation.source} takes VMs again{why}"
+    if step.way is PlannedWay.LEAVE:
+        return f"{step.name} stays{why}"
+    return f"{step.name} is done with{why}"
+
+
+def outcome(operation: Operation) -> str:
+    """Format an operation's result as one line."""
+    why = f": {operation.message}" if operation.message else ""
+    if operation.state is OperationState.COMPLETED:
+        return (
+            f"{title(operation)} is done in "
+            f"{(operation.since_ms - operation.created_at_ms) / 1000:.1f} s{why}"
+        )
+    return (
+        f"{title(operation)} "
+        f"{'failed' if operation.state is OperationState.FAILED else 'is cancelled'}{why}"
+    )
+
+
+def goes_on(operation: Operation) -> str:
+    """Format the message that an operation is still running, with how to follow or cancel it."""
+    ends = "ends it"
+    if operation.kind is OperationKind.DRAIN_NODE:
+        ends += f", and has {operation.source} take VMs again"
+    return (
+        f"{title(operation)} goes on: blixard operation follow {operation.id} shows how far it is, "
+        f"blixard operation cancel {operation.id} {ends}"
+    )
+
+
+def _vms(count: int) -> str:
+    return "1 VM" if count == 1 else f"{count} VMs"

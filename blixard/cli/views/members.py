@@ -1,0 +1,96 @@
+"""Formats members and enrolment tokens."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from blixard.cli.base.tables import pairs, table
+from blixard.cli.views.clocks import clock_troubles, offset
+from blixard.cli.views.records import moment
+from blixard.model.cluster import Enrolment, Member, MemberState
+from blixard.model.member import MemberRole
+from blixard.model.requests import ListMembersReply
+
+
+def members_details(seen: ListMembersReply) -> str:
+    """Format the leader, the cluster's fault tolerance, and a table of the members."""
+    voters = [member for member in seen.members if member.votes]
+    needed = len(voters) // 2 + 1
+    head = pairs(
+        (
+            ("leader", seen.leader or _nobody(seen.members, voters, needed)),
+            ("voters", f"{len(voters)}; {_spare(voters, needed)}" if seen.leader else ""),
+            ("feature level", str(seen.level)),
+        )
+    )
+    headers = ("NAME", "ROLE", "STATE", "BEHIND", "CLOCK", "ADDRESS", "VERSION", "JOINED")
+    rows = table(
+        headers,
+        (
+            (
+                member.name,
+                _role(member),
+                member.state.value.replace("_", " "),
+                str(member.missing_entries or ""),
+                offset(member.clock),
+                member.address,
+                member.version,
+                moment(member.joined_at_ms),
+            )
+            for member in seen.members
+        ),
+    )
+    notes = "".join(f"{what}  -> {remedy}\n" for what, remedy in clock_troubles(seen.members))
+    return f"{head}\n{rows}" + (f"\n{notes}" if notes else "")
+
+
+def _nobody(members: Sequence[Member], voters: Sequence[Member], needed: int) -> str:
+    """Explain why the responding member knows no leader. It sees only itself as ready."""
+    silent = [member for member in members if member.state is MemberState.UNREACHABLE]
+    if len(members) > 1 and len(silent) == len(members) - 1:
+        return (
+            "none that this member reaches: it is cut off, or all others are down. They may go on "
+            "without it: ask one of them"
+        )
+    return f"nobody: nothing is decided until {needed} of {len(voters)} voters reach each other"
+
+
+def _spare(voters: Sequence[Member], needed: int) -> str:
+    answering = sum(member.state is not MemberState.UNREACHABLE for member in voters)
+    spare = answering - needed
+    return f"the cluster bears the loss of {spare} more" if spare > 0 else "none may fail now"
+
+
+def _role(member: Member) -> str:
+    """Format a member's current role, and its desired role if that differs."""
+    now = "agent" if member.role is MemberRole.AGENT else "learner"
+    now = "voter" if member.votes else now
+    return now if now == member.role.value else f"{now}, to be {member.role.value}"
+
+
+def enrolment_table(enrolments: Iterable[Enrolment], now_ms: int) -> str:
+    """Format enrolment tokens as a table."""
+    headers = ("ID", "MAKES", "STATE", "USES LEFT", "CREATED", "EXPIRES")
+    return table(
+        headers,
+        (
+            (
+                enrolment.id,
+                enrolment.role.value,
+                enrolment_state(enrolment, now_ms),
+                str(enrolment.uses_left),
+                moment(enrolment.created_at_ms),
+                moment(enrolment.expires_at_ms),
+            )
+            for enrolment in enrolments
+        ),
+    )
+
+
+def enrolment_state(enrolment: Enrolment, now_ms: int) -> str:
+    """Return an enrolment token's state: active, used up, expired or revoked."""
+    if enrolment.revoked:
+        return "revoked"
+    if not enrolment.uses_left:
+        return "used up"
+    return "expired" if enrolment.expires_at_ms <= now_ms else "active"

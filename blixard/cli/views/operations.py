@@ -1,0 +1,183 @@
+"""Formats operations as tables, progress bars and result messages."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from blixard.cli.base.progress import bar_of
+from blixard.cli.base.tables import owned, pairs
+from blixard.cli.views import drain as plan_views
+from blixard.cli.views.records import moment
+from blixard.model.durations import roughly
+from blixard.model.operation import ENDED, MigrationWay, Operation, OperationKind, OperationState
+from blixard.model.sizes import format_bytes
+
+_WAYS = {
+    MigrationWay.LIVE: "while it runs",
+    MigrationWay.OFFLINE: "as it is, off",
+    MigrationWay.RESTART: "shut down for that, and started there",
+}
+
+
+def operation_table(operations: Sequence[Operation]) -> str:
+    """Format operations as a table."""
+    headers = ("ID", "VM", "FROM", "TO", "STATE", "COPIED", "LEFT", "BEGUN", "MESSAGE")
+    return owned(
+        headers,
+        (
+            (
+                operation.id,
+                f"{plan_views.done_of(operation)}" if is_plan(operation) else operation.name,
+                operation.source,
+                operation.target,
+                state(operation),
+                "" if operation.state in ENDED else amount(operation),
+                roughly(operation.seconds_left) if operation.seconds_left else "",
+                moment(operation.created_at_ms),
+                operation.message,
+            )
+            for operation in operations
+        ),
+        (operation.tenant for operation in operations),
+    )
+
+
+def is_plan(operation: Operation) -> bool:
+    """Return whether the operation covers several VMs."""
+    return operation.kind is not OperationKind.MIGRATE_VM
+
+
+def operation_details(operation: Operation) -> str:
+    """Format all details of an operation."""
+    progress, over = operation.progress, operation.state in ENDED
+    downtime = f"{progress.downtime_ms} ms" if progress.downtime_ms else ""
+    shown = pairs(
+        (
+            ("id", operation.id),
+            ("what", plan_views.title(operation) if is_plan(operation) else ""),
+            ("vm", operation.name),
+            ("tenant", operation.tenant),
+            ("from", operation.source),
+            ("to", operation.target),
+            ("how", "" if is_plan(operation) else _WAYS[operation.way]),
+            ("part of", operation.part_of),
+            ("state", state(operation)),
+            ("waits for", operation.waits_for),
+            ("message", operation.message),
+            *(("note", note) for note in operation.notes),
+            ("copied", amount(operation)),
+            ("rate", rate(operation)),
+            ("time left", roughly(operation.seconds_left) if operation.seconds_left else ""),
+            ("guest stood still" if over else "guest will stand still", downtime),
+            ("asked for by", operation.principal),
+            ("begun", moment(operation.created_at_ms)),
+            ("ended" if over else "in this state since", moment(operation.since_ms)),
+        )
+    )
+    return f"{shown}\n{plan_views.steps_table(operation)}" if is_plan(operation) else shown
+
+
+def state(operation: Operation) -> str:
+    """Format an operation's state, and whether it is being cancelled."""
+    return (
+        f"{operation.state.value}, to be cancelled"
+        if operation.cancelling
+        else operation.state.value
+    )
+
+
+def amount(operation: Operation) -> str:
+    """Format the bytes copied and the total."""
+    done, total = operation.progress.bytes_done, operation.progress.bytes_total
+    return f"{format_bytes(done)} of {format_bytes(total)}" if total else ""
+
+
+def rate(operation: Operation) -> str:
+    """Format the transfer rate of an operation that is still running."""
+    speed = operation.progress.bytes_per_second
+    return f"{format_bytes(speed)}/s" if speed and operation.state not in ENDED else ""
+
+
+def picture(operations: Iterable[Operation]) -> str:
+    """Format a progress bar for each operation."""
+    return "\n".join(map(_line, operations))
+
+
+def _line(operation: Operation) -> str:
+    if is_plan(operation):
+        return plan_views.picture(operation)
+    progress = operation.progress
+    percent = min(100, 100 * progress.bytes_done // max(1, progress.bytes_total))
+    parts = [
+        amount(operation),
+        rate(operation),
+        f"{roughly(operation.seconds_left)} left" if operation.seconds_left else "",
+    ]
+    step = (
+        state(operation)
+        if operation.cancelling and not operation.waits_for
+        else operation.message or operation.state.value
+    )
+    status = ", ".join(filter(None, (step, *parts)))
+    return f"{operation.name} → {operation.target}  {bar_of(percent)} {percent:3} %  {status}"
+
+
+def step_line(operation: Operation) -> str:
+    """Format an operation's state as a log line."""
+    why = f" ({operation.message})" if operation.message else ""
+    if is_plan(operation):
+        return f"{plan_views.title(operation)}: {state(operation)}{why}"
+    return (
+        f"{operation.name} from {operation.source} to {operation.target}: {state(operation)}{why}"
+    )
+
+
+def plan_lines(operation: Operation) -> list[str]:
+    """Format the result of a migration's dry run."""
+    total, seconds = operation.progress.bytes_total, operation.seconds_left
+    size = f": {format_bytes(total)}" if total else ""
+    time = f", about {roughly(seconds)}" if seconds else ""
+    head = (
+        f"{operation.name} would move from {operation.source} to {operation.target}, "
+        f"{_WAYS[operation.way]}{size}{time}"
+    )
+    return [head, *(f"  {note}" for note in operation.notes)]
+
+
+def begun_line(operation: Operation) -> str:
+    """Format the message that a migration has started, with the command to follow it."""
+    return (
+        f"{operation.name} is on its way from {operation.source} to {operation.target}: "
+        f"blixard operation follow {operation.id}"
+    )
+
+
+def goes_on(operation: Operation) -> str:
+    """Format the message that an operation is still running, with how to follow or cancel it."""
+    if is_plan(operation):
+        return plan_views.goes_on(operation)
+    return (
+        f"{operation.name} is still on its way to {operation.target}: "
+        f"blixard operation follow {operation.id} shows "
+        f"how far it is, blixard operation cancel {operation.id} keeps it on {operation.source}"
+    )
+
+
+def outcome(operation: Operation) -> str:
+    """Format an operation's result as one line."""
+    if is_plan(operation):
+        return plan_views.outcome(operation)
+    if operation.state is not OperationState.COMPLETED:
+        ended = "failed" if operation.state is OperationState.FAILED else "was cancelled"
+        why = f": {operation.message}" if operation.message else ""
+        return (
+            f"{operation.name} stays on {operation.source}, "
+            f"its move to {operation.target} {ended}{why}"
+        )
+    took = (operation.since_ms - operation.created_at_ms) / 1000
+    downtime = operation.progress.downtime_ms / 1000 if operation.way is MigrationWay.LIVE else 0
+    paused = f"; its guest stood still for {downtime:.2f} s" if downtime else ""
+    return (
+        f"{operation.name} moved from {operation.source} to {operation.target} "
+        f"in {took:.1f} s{paused}"
+    )

@@ -1,0 +1,294 @@
+"""Formats VMs, images, tokens and the cluster's status."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
+
+from blixard.cli.base.tables import owned, pairs, table
+from blixard.cli.views import hardware
+from blixard.cli.views import replication as protection
+from blixard.cli.views.clocks import offset
+from blixard.model.cluster import Member, MemberState, Node, Token
+from blixard.model.image import Image
+from blixard.model.placement import GROUPS, NodeState, PlacementSpec
+from blixard.model.requests import GetClusterStatusReply, HealthCheckReply, ImageTransfer
+from blixard.model.sizes import format_bytes, format_mib
+from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, Vm, VmSpec
+
+
+def vm_table(vms: Sequence[Vm]) -> str:
+    """Format VMs as a table."""
+    headers = ("NAME", "STATE", "NODE", "VCPUS", "MEMORY", "IMAGE", "ADDRESS")
+    protected = any(vm.status.protection for vm in vms)
+    return owned(
+        (*headers, "COPY") if protected else headers,
+        (
+            (
+                vm.spec.name,
+                vm.status.state.value + (" (disk damaged)" if vm.status.disk_damage else ""),
+                vm.node,
+                str(vm.spec.vcpus),
+                format_mib(vm.spec.memory_mib),
+                vm.image or vm.spec.image,
+                next(iter(vm.status.addresses), ""),
+                *([protection.brief(vm)] if protected else []),
+            )
+            for vm in vms
+        ),
+        (vm.tenant for vm in vms),
+    )
+
+
+def vm_details(vm: Vm, *, made: bool = True) -> str:
+    """Format all details of a VM. If `made` is false, the VM is the result of a dry run."""
+    spec, status = vm.spec, vm.status
+    return pairs(
+        (
+            ("name", spec.name),
+            ("tenant", vm.tenant),
+            ("description", spec.description),
+            ("state", status.state.value if made else ""),
+            ("message", status.message),
+            ("disk damage", status.disk_damage),
+            ("asked for", vm.power.value),
+            ("node", vm.node),
+            ("home", vm.home),
+            ("vcpus", _of_at_most(str(spec.vcpus), str(spec.max_vcpus or ""))),
+            ("memory", _memory(vm)),
+            ("disk", format_mib(spec.disk_mib) if spec.disk_mib else ""),
+            ("volumes", ", ".join(map(volume, spec.disks))),
+            ("cdrom", spec.cdrom),
+            ("image", vm.image or spec.image),
+            ("image sha256", vm.image_sha256),
+            ("machine", status.machine),
+            ("platform", str(vm.platform or "")),
+            ("addresses", ", ".join(status.addresses)),
+            ("guest agent", "connected" if status.agent_connected else ""),
+            ("interfaces", ", ".join(map(interface, spec.nics))),
+            ("forwards", ", ".join(_forwards(spec))),
+            ("hostname", spec.hostname),
+            ("firmware", spec.firmware.value if spec.firmware is not Firmware.BIOS else ""),
+            ("graphics", spec.graphics.value if spec.graphics is not Graphics.NONE else ""),
+            *hardware.details(spec),
+            ("autostart", _autostart(spec)),
+            *((name.replace("_", " "), value) for name, value in _placement(spec.placement)),
+            *protection.details(vm),
+            ("labels", mapping(spec.labels)),
+            ("user data", f"hmac-sha256 {vm.user_data_sha256}" if vm.user_data_sha256 else ""),
+            ("reboot needed", "yes" if status.reboot_required else ""),
+            ("snapshots", ", ".join(snapshot.name for snapshot in vm.snapshots)),
+            ("reverting to", vm.reverting_to),
+            ("uuid", vm.uuid),
+            ("created", moment(vm.created_at_ms) if made else ""),
+        )
+    )
+
+
+def _placement(placement: PlacementSpec) -> Iterator[tuple[str, str]]:
+    """Yield a VM's placement constraints."""
+    for name in GROUPS:
+        yield name, ", ".join(getattr(placement, name))
+    yield "node_labels", mapping(placement.node_labels)
+
+
+def _autostart(spec: VmSpec) -> str:
+    """Format a VM's autostart settings. Return '' if they are the defaults."""
+    order = f"order {spec.autostart_order}" if spec.autostart_order else ""
+    delay = spec.autostart_delay_seconds
+    parts = (order, f"{delay} s before the next ones" if delay else "")
+    details = ", ".join(part for part in parts if part)
+    if spec.autostart is Autostart.PREVIOUS and not details:
+        return ""
+    return f"{spec.autostart.value} ({details})" if details else spec.autostart.value
+
+
+def _memory(vm: Vm) -> str:
+    spec, has = vm.spec, vm.status.memory_mib
+    most = format_mib(spec.max_memory_mib) if spec.max_memory_mib else ""
+    shown = _of_at_most(format_mib(spec.memory_mib), most)
+    return shown if has in {0, spec.memory_mib} else f"{shown}; the guest has {format_mib(has)}"
+
+
+def _of_at_most(value: str, most: str) -> str:
+    return f"{value} (at most {most})" if most else value
+
+
+def _forwards(spec: VmSpec) -> list[str]:
+    return [
+        f"{forward.listener} to {forward.guest_port}"
+        for nic in spec.nics
+        for forward in nic.forwards or ()
+    ]
+
+
+def interface(nic: NicSpec) -> str:
+    """Format an interface: its network, its MAC, and its address if the cluster assigned one."""
+    return " ".join(filter(None, (nic.network, nic.mac, nic.address or "")))
+
+
+def volume(disk: DiskSpec) -> str:
+    """Format a VM's volume: its name, its size, and whether it is read-only."""
+    size = f" {format_mib(disk.size_mib)}" if disk.size_mib else ""
+    return f"{disk.volume}{size}{' read-only' if disk.read_only else ''}"
+
+
+def vm_line(vm: Vm) -> str:
+    """Format a VM's state and node as one line."""
+    where = f" on {vm.node}" if vm.node else ""
+    return f"{vm.spec.name} is {vm.status.state.value}{where}"
+
+
+def image_table(images: Sequence[Image]) -> str:
+    """Format images as a table."""
+    headers = ("NAME", "VERSION", "FORMAT", "SIZE", "DISK", "VMS", "SHA256", "STATE")
+    return owned(
+        headers,
+        (
+            (
+                image.name,
+                image.version,
+                image.format.value,
+                format_bytes(image.size_bytes),
+                format_bytes(image.virtual_size_bytes),
+                str(image.used_by),
+                image.sha256[:16],
+                f"damaged on {', '.join(image.damaged_on)}" if image.damaged_on else "ok",
+            )
+            for image in images
+        ),
+        (image.tenant for image in images),
+    )
+
+
+def image_details(image: Image, due: Iterable[ImageTransfer] = ()) -> str:
+    """Format all details of an image, including its pending transfers."""
+    coming = [
+        f"{transfer.node}: {transfer.phase.value} ({transfer.problem or transfer.reason})"
+        for transfer in due
+    ]
+    return pairs(
+        (
+            ("name", image.name),
+            ("version", image.version),
+            ("tenant", image.tenant),
+            ("sha256", image.sha256),
+            ("format", image.format.value),
+            *_source(image),
+            ("size", format_bytes(image.size_bytes)),
+            ("disk", format_bytes(image.virtual_size_bytes)),
+            ("metadata", mapping(image.metadata)),
+            ("holders", ", ".join(image.holders)),
+            ("copies", str(image.placing.replicas or "")),
+            ("pinned on", ", ".join(image.placing.pins)),
+            ("prefetched to", ", ".join(image.placing.prefetch)),
+            ("damaged on", ", ".join(image.damaged_on) or "none"),
+            *((("coming to", "; ".join(coming)),) if coming else ()),
+            ("used by", f"{image.used_by} VM{'s' * (image.used_by != 1)}"),
+            ("created", moment(image.created_at_ms)),
+        )
+    )
+
+
+def _source(image: Image) -> list[tuple[str, str]]:
+    """Return the rows that describe an image's source file, if the image's hash does not."""
+    if (source := image.source) is None:
+        return []
+    made = [("made of", source.form), ("source sha256", source.sha256)] if source.form else []
+    return [*made, *([("source sha512", source.sha512)] if source.sha512 else [])]
+
+
+def token_table(tokens: Iterable[Token], now_ms: int) -> str:
+    """Format API tokens as a table."""
+    headers = ("ID", "NAME", "ROLE", "STATE", "CREATED", "EXPIRES", "TENANTS")
+    return table(
+        headers,
+        (
+            (
+                token.id,
+                token.name,
+                token.role.value + (" (delegated)" if token.delegated else ""),
+                token_state(token, now_ms),
+                moment(token.created_at_ms),
+                moment(token.expires_at_ms) or "never",
+                ", ".join(token.tenants) or "all",
+            )
+            for token in tokens
+        ),
+    )
+
+
+def token_state(token: Token, now_ms: int) -> str:
+    """Return a token's state: active, expired or revoked."""
+    if token.revoked:
+        return "revoked"
+    return "expired" if 0 < token.expires_at_ms <= now_ms else "active"
+
+
+def cluster_details(
+    status: GetClusterStatusReply, health: HealthCheckReply, members: Sequence[Member]
+) -> str:
+    """Format the cluster's status and its nodes. If the status is unavailable, give the reason."""
+    ready = ("ready", "yes" if health.healthy else f"no: {health.message}")
+    if not status.cluster_id:
+        return pairs([ready])
+    single = len(status.nodes) == 1 and len(members) <= 1
+    rows = [
+        ("cluster", status.cluster_id),
+        ("node" if single else "leader", status.leader),
+        ("members", "" if single else ", ".join(map(member, members))),
+        ("version", status.version),
+        ready,
+        ("vms", f"{status.vms} ({status.vms_running} running)"),
+        ("images", str(status.images)),
+        ("old disks", _old_disks(status)),
+        ("split brains", f"{status.split_brains}: VMs ran twice" if status.split_brains else ""),
+        ("damaged backups", _damaged_backups(status)),
+        ("take no VMs", ", ".join(_away(status.nodes))),
+    ]
+    for node in status.nodes:
+        name = "hypervisor" if single else f"hypervisor of {node.name}"
+        accelerator = f" ({node.accelerator})" if node.accelerator else ""
+        rows.append((name, f"{node.hypervisor}{accelerator}"))
+    rows.append(("ca sha256", status.ca_sha256))
+    return pairs(rows)
+
+
+def _damaged_backups(status: GetClusterStatusReply) -> str:
+    return f"{status.damaged_backups}: blixard vm backup list" if status.damaged_backups else ""
+
+
+def _old_disks(status: GetClusterStatusReply) -> str:
+    if not status.old_disks:
+        return ""
+    size = f" ({format_bytes(status.old_disk_bytes)})" if status.old_disk_bytes else ""
+    return f"{status.old_disks}{size}: blixard vm old-disk list"
+
+
+def _away(nodes: Iterable[Node]) -> Iterator[str]:
+    """Yield the nodes that accept no VMs, with the reason."""
+    for node in nodes:
+        if node.state is not NodeState.ACTIVE:
+            why = f": {node.reason}" if node.reason else ""
+            yield f"{node.name} ({node.state.value}{why})"
+
+
+def member(value: Member) -> str:
+    """Format a member's name, with its state or clock skew if there is a problem."""
+    if value.clock is not None and value.clock.wrong:
+        return f"{value.name} (clock {offset(value.clock)})"
+    if value.state in {MemberState.READY, MemberState.UNKNOWN}:
+        return value.name
+    return f"{value.name} ({value.state.value.replace('_', ' ')})"
+
+
+def mapping(value: Mapping[str, str]) -> str:
+    """Format labels or metadata, sorted by key."""
+    return ", ".join(f"{key}={value[key]}" for key in sorted(value))
+
+
+def moment(unix_ms: int) -> str:
+    """Format a time in UTC to the second. Return '' for 0."""
+    if not unix_ms:
+        return ""
+    return datetime.fromtimestamp(unix_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")

@@ -1,0 +1,100 @@
+"""Defines the options for a VM's replication, and formats its replication status."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Annotated
+
+import typer
+
+from blixard.cli.base.values import seconds
+from blixard.cli.base.vm_fields import field_help
+from blixard.model.durations import roughly
+from blixard.model.quiesce import Quiesce
+from blixard.model.sizes import format_bytes
+from blixard.model.standby import COPIES_MAX, Protect, Standby
+from blixard.model.vm import Vm, VmSpec
+
+Copies = Annotated[
+    int | None,
+    typer.Option(
+        "--copies",
+        metavar="N",
+        help=f"How many other nodes keep a copy of its disks, from which it can be recovered: 0 to "
+        f"{COPIES_MAX}. 0 removes them. A new VM's default: 0.",
+    ),
+]
+CopyEvery = Annotated[
+    int | None,
+    typer.Option(
+        "--copy-every",
+        parser=seconds,
+        metavar="TIME",
+        help="How often the copies get what has changed; a VM without any gets one. "
+        "A new VM's default: 1m.",
+    ),
+]
+QuiesceReplicas = Annotated[
+    Quiesce | None, typer.Option("--quiesce-replicas", help=field_help("quiesce_replicas"))
+]
+QuiesceBackups = Annotated[
+    Quiesce | None, typer.Option("--quiesce-backups", help=field_help("quiesce_backups"))
+]
+
+
+def protect(copies: int | None, every: int | None, had: Protect | None = None) -> Protect | None:
+    """Return the replication settings from the options, or None if no option is given.
+
+    Settings that are not given are taken from `had`.
+    """
+    if copies is None and every is None:
+        return None
+    had = had or Protect()
+    return Protect(
+        copies=(had.copies or 1) if copies is None else copies,
+        every_seconds=had.every_seconds if every is None else every,
+    )
+
+
+def brief(vm: Vm) -> str:
+    """Format a table cell with the replication lag and the nodes that have a complete replica."""
+    if (seen := vm.status.protection) is None:
+        return ""
+    damaged = ",".join(replica.node for replica in seen.copies if replica.damaged)
+    if not seen.taken_at_ms:
+        return f"damaged on {damaged}" if damaged else "none yet"
+    nodes = ",".join(replica.node for replica in seen.copies if replica.taken_at_ms)
+    usable = f"{_age(seen.age_seconds)} on {nodes}" + (" (late)" if seen.late else "")
+    return f"{usable}, damaged on {damaged}" if damaged else usable
+
+
+def details(vm: Vm) -> Iterator[tuple[str, str]]:
+    """Yield the replication settings, the state of each replica, and any problem."""
+    wanted, seen = vm.spec.protect, vm.status.protection
+    if wanted.copies:
+        count = "1 copy" if wanted.copies == 1 else f"{wanted.copies} copies"
+        yield "protect", f"{count}, every {_age(wanted.every_seconds)}"
+    replicas, backups, usual = vm.spec.quiesce_replicas, vm.spec.quiesce_backups, VmSpec()
+    if wanted.copies or (replicas, backups) != (usual.quiesce_replicas, usual.quiesce_backups):
+        yield "quiesce", f"replicas: {replicas}, backups: {backups}"
+    if seen is not None:
+        yield "copies", "; ".join(map(_copy, seen.copies))
+        yield "copies note", seen.message
+
+
+def _copy(replica: Standby) -> str:
+    if replica.damaged:
+        return f"{replica.node}: damaged"
+    if not replica.taken_at_ms:
+        return f"{replica.node}: not whole yet"
+    age = (
+        f"{_age(replica.age_seconds)} old" if replica.age_seconds or replica.late else "up to date"
+    )
+    return (
+        f"{replica.node}: {age}{' (late)' if replica.late else ''}, "
+        f"{format_bytes(replica.size_bytes)}"
+    )
+
+
+def _age(count: int) -> str:
+    return roughly(count) if count >= 2 else f"{count} s"

@@ -1,0 +1,1 @@
+"""Commands for VMs, snapshots, volumes and networks. Start with `commands`."""

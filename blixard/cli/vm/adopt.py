@@ -1,0 +1,157 @@
+"""``blixard vm adopt`` and ``discard``: handle libvirt domains that the cluster does not manage."""
+
+from __future__ import annotations
+
+from contextlib import aclosing
+from typing import Annotated
+
+import typer
+
+from blixard.cli.base import vm_fields
+from blixard.cli.base.options import Tenant, command
+from blixard.cli.base.progress import transferring
+from blixard.cli.base.session import Session
+from blixard.cli.base.tables import table
+from blixard.cli.base.values import mapping
+from blixard.cli.base.wait import Patience, Wait, settled
+from blixard.cli.views import hardware
+from blixard.cli.views.records import vm_details, vm_line
+from blixard.model.errors import BlixardError, Code
+from blixard.model.foreign import ForeignDomain
+from blixard.model.sizes import format_mib
+from blixard.model.vm import Power, Vm, WaitCondition
+
+Networks = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--network",
+        metavar="NETWORK",
+        help="The network of its cards; repeated, that of each card in turn. Default: user.",
+    ),
+]
+DryRun = Annotated[
+    bool, typer.Option("--dry-run", help="Only show the VM as it would be, and what would differ.")
+]
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the commands to ``blixard vm``."""
+    command(app, "adopt")(adopt)
+    question = "Remove {domain} with its disk for good"
+    command(app, "discard", asks=question)(discard)
+
+
+async def adopt(
+    session: Session,
+    domain: Annotated[
+        str, typer.Argument(metavar="[DOMAIN]", help="A libvirt domain of the node, which is off.")
+    ] = "",
+    name: Annotated[
+        str, typer.Option("--name", metavar="NAME", help="Name of the VM; not the domain's.")
+    ] = "",
+    list_: Annotated[
+        bool, typer.Option("--list", help="List the domains, and why one cannot be adopted.")
+    ] = False,
+    vcpus: vm_fields.Vcpus = None,
+    memory: vm_fields.Memory = None,
+    disk: vm_fields.Disk = None,
+    description: vm_fields.Description = None,
+    label: vm_fields.Labels = None,
+    hostname: vm_fields.Hostname = None,
+    user_data: vm_fields.UserData = None,
+    network_config: vm_fields.NetworkConfig = None,
+    network: Networks = None,
+    disk_bus: hardware.Bus = None,
+    nic_model: hardware.Model = None,
+    dry_run: DryRun = False,
+    start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = False,
+    wait: Wait = True,
+    patience: Patience = None,
+    tenant: Tenant = "",
+) -> None:
+    """Make a VM from a libvirt domain that somebody else has defined, with copies of its disks.
+
+    The domain and its disks stay as they are, and what differs in the VM is listed. Example:
+    blixard vm adopt legacy --name web1
+    """
+    if list_:
+        if domain or name:
+            raise typer.BadParameter("not together with a DOMAIN", param_hint="--list")
+        found = await session.client.foreign_domains()
+        session.show_list(found, [foreign.name for foreign in found], lambda: _table(found))
+        return
+    if not domain or not name:
+        raise typer.BadParameter("give a DOMAIN and --name, or --list", param_hint="DOMAIN")
+    session.vm = name
+    spec, mask = vm_fields.given_spec(
+        name=name,
+        vcpus=vcpus,
+        memory_mib=memory,
+        disk_mib=disk,
+        description=description,
+        labels=mapping(label, "--label") if label else None,
+        hostname=hostname,
+        user_data=user_data,
+        network_config=network_config,
+        disk_bus=disk_bus,
+        nic_model=nic_model,
+    )
+    power, goal = (
+        (Power.RUNNING, WaitCondition.RUNNING) if start else (Power.STOPPED, WaitCondition.DEFINED)
+    )
+    vm = None
+    with transferring(domain, quiet=session.settings.quiet) as report:
+        items = session.client.adopt_vm(
+            domain,
+            spec,
+            update_mask=mask,
+            power=power,
+            tenant=tenant,
+            networks=network or (),
+            dry_run=dry_run,
+        )
+        async with aclosing(items):
+            async for item in items:
+                report(item.done_bytes, item.total_bytes)
+                vm = item.vm or vm
+    if vm is None:
+        raise BlixardError(Code.INTERNAL, "the daemon ended without saying what became of it")
+    if dry_run:
+        show_foreseen(session, vm)
+        return
+    vm = await settled(session, vm, goal, wait, patience)
+    session.result(vm, vm_line(vm))
+
+
+def show_foreseen(session: Session, vm: Vm) -> None:
+    """Print the VM that a dry run would create."""
+    session.show(vm, lambda: f"{vm.spec.name} would be created:\n{vm_details(vm, made=False)}")
+
+
+async def discard(
+    session: Session,
+    domain: Annotated[
+        str, typer.Argument(metavar="DOMAIN", help="As blixard vm adopt --list names it.")
+    ],
+) -> None:
+    """Remove what is left on the node of a VM or a volume that the cluster no longer has.
+
+    That is there after a host was removed with its data and joined again. What others have
+    defined is refused.
+    """
+    await session.client.discard_foreign_domain(domain)
+    session.say(f"{domain} is removed")
+
+
+def _table(domains: tuple[ForeignDomain, ...]) -> str:
+    rows = [
+        (
+            domain.name,
+            str(domain.vcpus),
+            format_mib(domain.memory_mib),
+            ", ".join(domain.disk_paths) or domain.disk_path,
+            (domain.problem or "can be adopted") + ("; left over" if domain.left_over else ""),
+        )
+        for domain in domains
+    ]
+    return table(("NAME", "VCPUS", "MEMORY", "DISK", "ADOPTION"), rows)

@@ -1,0 +1,96 @@
+"""Defines the options that generate cloud-init user-data: SSH keys, a password and packages."""
+
+from __future__ import annotations
+
+import getpass
+import os
+import sys
+from collections.abc import Sequence
+from typing import Annotated
+
+import typer
+
+from blixard.cli.base.values import text_file
+from blixard.cloud_init import first_boot, passwords, public_keys
+
+
+def _keys(given: str) -> str:
+    """Parse an --ssh-key value, which is a key or a file, into one key per line."""
+    is_text = public_keys.is_key(given)
+    text = given if is_text else text_file(os.path.expanduser(given))  # noqa: PTH111 - keeps "-"
+    try:
+        return "\n".join(public_keys.read(text))
+    except public_keys.PublicKeyError as error:
+        raise typer.BadParameter(str(error) if is_text else f"{given}: {error}") from None
+
+
+def _password(given: str) -> str:
+    """Read the password while arguments are parsed, before the event loop would block Ctrl-C."""
+    if given != "-":
+        return given
+    if not sys.stdin.isatty():
+        return text_file(given).rstrip("\r\n")
+    try:
+        first, second = getpass.getpass("Password: "), getpass.getpass("Once more: ")
+    except EOFError:
+        raise typer.Abort from None
+    except UnicodeDecodeError:
+        raise typer.BadParameter("it has bytes that are no text in this terminal") from None
+    if first != second:
+        raise typer.BadParameter("the two differ")
+    return first
+
+
+SshKeys = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--ssh-key",
+        parser=_keys,
+        metavar="FILE|KEY",
+        help="Public keys that may log in as the image's default user. Repeatable. Example: "
+        "--ssh-key ~/.ssh/id_ed25519.pub.",
+    ),
+]
+Password = Annotated[
+    str | None,
+    typer.Option(
+        "--password",
+        parser=_password,
+        metavar="-|PASSWORD",
+        help="That user's password at the console; only its hash is sent. - asks for it, or reads "
+        "standard input, where ps and the shell's history do not show it.",
+    ),
+]
+Packages = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--packages", metavar="NAME,...", help="Packages to install at the first boot. Repeatable."
+    ),
+]
+
+
+def user_data(
+    vm: str,
+    own: str | None,
+    keys: Sequence[str] | None,
+    password: str | None,
+    packages: Sequence[str] | None,
+) -> str | None:
+    """Merge the options into the --user-data text `own`.
+
+    :raises typer.BadParameter: naming the invalid option.
+    """
+    try:
+        names = first_boot.package_names(packages or ())
+    except first_boot.FirstBootError as error:
+        raise typer.BadParameter(str(error), param_hint="--packages") from None
+    if not keys and password is None and not names:
+        return own
+    lines = [line for text in keys or () for line in text.split("\n")]
+    try:
+        hashed = "" if password is None else passwords.hashed(password, vm)
+        return first_boot.user_data(own or "", lines, hashed, names)
+    except passwords.PasswordError as error:
+        raise typer.BadParameter(str(error), param_hint="--password") from None
+    except first_boot.FirstBootError as error:
+        raise typer.BadParameter(str(error), param_hint="--user-data") from None

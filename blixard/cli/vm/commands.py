@@ -1,0 +1,355 @@
+"""``blixard vm``: creates, lists, shows, updates and waits for VMs."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+from msgspec.structs import replace
+
+from blixard.cli.base import vm_fields
+from blixard.cli.base.completion import node_names, vm_names
+from blixard.cli.base.options import OfTenant, Tenant, command
+from blixard.cli.base.progress import waiting
+from blixard.cli.base.session import Session
+from blixard.cli.base.values import disks, mapping
+from blixard.cli.base.wait import Patience, Wait, limit, settled, telling
+from blixard.cli.guest import exec_cp
+from blixard.cli.guest.console import Follow, Tail, write_log
+from blixard.cli.views import hardware
+from blixard.cli.views import replication as protection
+from blixard.cli.views.records import vm_details, vm_line, vm_table
+from blixard.cli.vm import cloud_init
+from blixard.cli.vm import power as vm_power
+from blixard.cli.vm.dry_run import foresee
+from blixard.cli.vm.network import Nics
+from blixard.model.placement import PlacementSpec
+from blixard.model.platform import PlatformWish
+from blixard.model.vm import DesiredState, NicSpec, Power, WaitCondition
+
+app = typer.Typer(help="Create, start, stop and look at VMs.")
+
+FIRST_BOOT = (
+    "cloud-init reads user-data at a first boot alone: run 'cloud-init clean' in a guest that has "
+    "booted, and restart it"
+)
+
+NewName = Annotated[str, typer.Argument(metavar="NAME", help="Name of the VM.")]
+Name = Annotated[
+    str, typer.Argument(metavar="NAME", help="Name of the VM.", autocompletion=vm_names)
+]
+
+
+@command(app, "create")
+async def create(
+    session: Session,
+    name: NewName,
+    image: vm_fields.ImageName,
+    vcpus: vm_fields.Vcpus = None,
+    memory: vm_fields.Memory = None,
+    disk: vm_fields.Disk = None,
+    description: vm_fields.Description = None,
+    label: vm_fields.Labels = None,
+    hostname: vm_fields.Hostname = None,
+    ssh_key: cloud_init.SshKeys = None,
+    password: cloud_init.Password = None,
+    packages: cloud_init.Packages = None,
+    user_data: vm_fields.UserData = None,
+    network_config: vm_fields.NetworkConfig = None,
+    firmware: vm_fields.BootFirmware = None,
+    graphics: vm_fields.Screen = None,
+    os: hardware.Os = None,
+    disk_bus: hardware.Bus = None,
+    nic_model: hardware.Model = None,
+    clock: hardware.Clock = None,
+    tpm: hardware.Tpm = None,
+    secure_boot: hardware.SecureBoot = None,
+    hyperv: hardware.Hyperv = None,
+    drivers: hardware.Drivers = None,
+    max_vcpus: vm_fields.MaxVcpus = None,
+    max_memory: vm_fields.MaxMemory = None,
+    volume: vm_fields.Volumes = None,
+    cdrom: vm_fields.Cdrom = None,
+    autostart: vm_fields.Starts = None,
+    autostart_order: vm_fields.StartOrder = None,
+    autostart_delay: vm_fields.StartDelay = None,
+    apart: vm_fields.Apart = None,
+    together: vm_fields.Together = None,
+    prefer_apart: vm_fields.PreferApart = None,
+    prefer_together: vm_fields.PreferTogether = None,
+    node_label: vm_fields.NodeLabels = None,
+    copies: protection.Copies = None,
+    copy_every: protection.CopyEvery = None,
+    quiesce_replicas: protection.QuiesceReplicas = None,
+    quiesce_backups: protection.QuiesceBackups = None,
+    start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = True,
+    wait: Wait = True,
+    patience: Patience = None,
+    nic: Nics = None,
+    tenant: Tenant = "",
+    node: Annotated[
+        str,
+        typer.Option(
+            metavar="NODE",
+            help="Where it has to be, and returns to when it was moved away; its image is fetched "
+            "there. Default: where it fits.",
+            autocompletion=node_names,
+        ),
+    ] = "",
+    dry_run: Annotated[
+        bool,
+        typer.Option("--dry-run", help="Only say which node it would get, and why no other one."),
+    ] = False,
+) -> None:
+    """Create a VM, and start it unless told otherwise."""
+    session.vm, session.image = name, image
+    spec, mask = vm_fields.given_spec(
+        name=name,
+        image=image,
+        vcpus=vcpus,
+        memory_mib=memory,
+        disk_mib=disk,
+        description=description,
+        labels=mapping(label, "--label") if label else None,
+        hostname=hostname,
+        user_data=cloud_init.user_data(name, user_data, ssh_key, password, packages),
+        network_config=network_config,
+        nics=_nics(nic),
+        firmware=firmware,
+        graphics=graphics,
+        os=os,
+        disk_bus=disk_bus,
+        nic_model=nic_model,
+        clock=clock,
+        tpm=tpm,
+        secure_boot=secure_boot,
+        hyperv=hyperv,
+        drivers=drivers,
+        max_vcpus=max_vcpus,
+        max_memory_mib=max_memory,
+        disks=disks(volume) if volume else None,
+        cdrom=cdrom,
+        autostart=autostart,
+        autostart_order=autostart_order,
+        autostart_delay_seconds=autostart_delay,
+        placement=vm_fields.placement(apart, together, prefer_apart, prefer_together, node_label),
+        protect=protection.protect(copies, copy_every),
+        quiesce_replicas=quiesce_replicas,
+        quiesce_backups=quiesce_backups,
+    )
+    if dry_run:
+        state = DesiredState.STARTED if start else DesiredState.STOPPED
+        await foresee(session, spec, state=state, tenant=tenant, on_node=node, mask=mask)
+        return
+    power, goal = (
+        (Power.RUNNING, WaitCondition.RUNNING) if start else (Power.STOPPED, WaitCondition.DEFINED)
+    )
+    with telling(session, f"creating {name}", name):
+        given = hardware.against_preset(spec, mask)
+        vm = await session.client.create_vm(
+            spec, power=power, tenant=tenant, on_node=node, given=given
+        )
+        vm = await settled(session, vm, goal, wait, patience)
+    session.result(vm, vm_line(vm))
+
+
+@command(app, "list")
+async def list_(
+    session: Session,
+    node: Annotated[str, typer.Option(metavar="NODE", help="Only VMs of this node.")] = "",
+    label: Annotated[
+        list[str] | None, typer.Option(metavar="KEY=VALUE", help="Only VMs with this label.")
+    ] = None,
+    tenant: OfTenant = "",
+) -> None:
+    """List VMs."""
+    vms = await session.client.list_vms(node=node, labels=mapping(label, "--label"), tenant=tenant)
+    session.show_list(vms, [vm.spec.name for vm in vms], lambda: vm_table(vms))
+
+
+@command(app, "show")
+async def show(session: Session, name: Name) -> None:
+    """Show everything about a VM."""
+    session.vm = name
+    vm = await session.client.vm(name)
+    session.show(vm, lambda: vm_details(vm))
+
+
+# Registered here to set their position in the help.
+vm_power.add_to(app)
+
+
+@command(app, "update")
+async def update(
+    session: Session,
+    name: Name,
+    vcpus: vm_fields.Vcpus = None,
+    memory: vm_fields.Memory = None,
+    disk: vm_fields.Disk = None,
+    description: vm_fields.Description = None,
+    label: vm_fields.Labels = None,
+    no_labels: Annotated[bool, typer.Option("--no-labels", help="Remove all labels.")] = False,
+    nic: Nics = None,
+    no_nics: Annotated[bool, typer.Option("--no-nics", help="Remove all interfaces.")] = False,
+    firmware: vm_fields.BootFirmware = None,
+    graphics: vm_fields.Screen = None,
+    os: hardware.Os = None,
+    disk_bus: hardware.Bus = None,
+    nic_model: hardware.Model = None,
+    clock: hardware.Clock = None,
+    tpm: hardware.Tpm = None,
+    secure_boot: hardware.SecureBoot = None,
+    hyperv: hardware.Hyperv = None,
+    drivers: hardware.Drivers = None,
+    max_vcpus: vm_fields.MaxVcpus = None,
+    max_memory: vm_fields.MaxMemory = None,
+    volume: vm_fields.Volumes = None,
+    no_volumes: Annotated[
+        bool, typer.Option("--no-volumes", help="Detach all volumes, which are kept.")
+    ] = False,
+    cdrom: vm_fields.Cdrom = None,
+    autostart: vm_fields.Starts = None,
+    autostart_order: vm_fields.StartOrder = None,
+    autostart_delay: vm_fields.StartDelay = None,
+    apart: vm_fields.Apart = None,
+    together: vm_fields.Together = None,
+    prefer_apart: vm_fields.PreferApart = None,
+    prefer_together: vm_fields.PreferTogether = None,
+    node_label: vm_fields.NodeLabels = None,
+    copies: protection.Copies = None,
+    copy_every: protection.CopyEvery = None,
+    quiesce_replicas: protection.QuiesceReplicas = None,
+    quiesce_backups: protection.QuiesceBackups = None,
+    anywhere: Annotated[
+        bool, typer.Option("--anywhere", help="Remove all rules and wishes for its place.")
+    ] = False,
+    home: Annotated[
+        str,
+        typer.Option(
+            metavar="NODE",
+            help="The node that it returns to when it was moved away; '*': none.",
+            autocompletion=node_names,
+        ),
+    ] = "",
+    user_data: vm_fields.UserData = None,
+    platform: Annotated[
+        PlatformWish | None,
+        typer.Option(
+            help="From its next start on: 'current', the machine and CPU that new VMs get (see "
+            "blixard cluster platform), or 'host', the CPU of its host, with which a guest moves "
+            "live between equal hosts alone.",
+        ),
+    ] = None,
+    tenant: Annotated[
+        str,
+        typer.Option(metavar="TENANT", help="Move it to this tenant, with its volumes."),
+    ] = "",
+) -> None:
+    """Change a VM. What the guest must start again for is said."""
+    session.vm = name
+    if no_labels and label:
+        raise typer.BadParameter("not together with --label", param_hint="--no-labels")
+    if no_volumes and volume:
+        raise typer.BadParameter("not together with --volume", param_hint="--no-volumes")
+    place_options = (apart, together, prefer_apart, prefer_together, node_label)
+    if anywhere and any(place_options):
+        raise typer.BadParameter("not together with rules for its place", param_hint="--anywhere")
+    labels = mapping(label, "--label") if label or no_labels else None
+    spec, mask = vm_fields.given_spec(
+        name=name,
+        vcpus=vcpus,
+        memory_mib=memory,
+        disk_mib=disk,
+        description=description,
+        labels=labels,
+        nics=_nics(nic, no_nics),
+        firmware=firmware,
+        graphics=graphics,
+        os=os,
+        disk_bus=disk_bus,
+        nic_model=nic_model,
+        clock=clock,
+        tpm=tpm,
+        secure_boot=secure_boot,
+        hyperv=hyperv,
+        drivers=drivers,
+        max_vcpus=max_vcpus,
+        max_memory_mib=max_memory,
+        disks=disks(volume) if volume or no_volumes else None,
+        cdrom=cdrom,
+        autostart=autostart,
+        autostart_order=autostart_order,
+        autostart_delay_seconds=autostart_delay,
+        user_data=user_data,
+        placement=PlacementSpec() if anywhere else vm_fields.placement(*place_options),
+        protect=protection.protect(copies, copy_every),
+        quiesce_replicas=quiesce_replicas,
+        quiesce_backups=quiesce_backups,
+    )
+    if not mask and not tenant and platform is None and not home:
+        raise typer.BadParameter("say what to change", param_hint="--vcpus, --memory, --label ...")
+    before = await session.client.vm(name)
+    if place := vm_fields.placement(*place_options, had=before.spec.placement):
+        spec = replace(spec, placement=place)
+    if protect := protection.protect(copies, copy_every, before.spec.protect):
+        spec = replace(spec, protect=protect)
+    vm = await session.client.update_vm(
+        spec, update_mask=mask, new_tenant=tenant, platform=platform, home=home
+    )
+    other_data = vm.user_data_sha256 != before.user_data_sha256
+    changed = other_data or any(
+        getattr(vm, part) != getattr(before, part) for part in ("spec", "platform", "home")
+    )
+    done = "changed" if changed else "as it was"
+    if vm.tenant != before.tenant:
+        done = ("changed, and " if changed else "") + f"moved to tenant {vm.tenant}"
+    later = "; restart it to apply the change" if vm.status.reboot_required else ""
+    lines = [FIRST_BOOT] if other_data else []
+    session.result(vm, f"{name} is {done}{later}", *lines)
+
+
+@command(app, "wait")
+async def wait_(
+    session: Session,
+    name: Name,
+    goals: Annotated[
+        list[WaitCondition] | None,
+        typer.Option("--for", help="What to wait for; repeatable. Default: running."),
+    ] = None,
+    console_text: Annotated[
+        str, typer.Option(metavar="TEXT", help="Wait for this text in the serial log.")
+    ] = "",
+    patience: Patience = None,
+) -> None:
+    """Wait until a VM runs, pauses or stops, has an address or an agent, says a text or is gone."""
+    session.vm = name
+    conditions = list(goals or [])
+    if console_text and WaitCondition.CONSOLE not in conditions:
+        conditions.append(WaitCondition.CONSOLE)
+    if WaitCondition.CONSOLE in conditions and not console_text:
+        raise typer.BadParameter("what text to wait for?", param_hint="--console-text")
+    with waiting(f"waiting for {name}", quiet=session.settings.quiet):
+        reply = await session.client.wait_vm(
+            name,
+            conditions or [WaitCondition.RUNNING],
+            console_text=console_text,
+            timeout_seconds=limit(patience),
+        )
+    line = vm_line(reply.vm) if reply.vm else f"{name} is absent"
+    session.result(reply, f"{line}: {reply.console_line}" if reply.console_line else line)
+
+
+@command(app, "console")
+async def console(session: Session, name: Name, follow: Follow = False, tail: Tail = None) -> None:
+    """Write a VM's serial log to standard output."""
+    await write_log(session, name, follow=follow, tail=tail)
+
+
+exec_cp.add_to(app)
+
+
+def _nics(given: list[NicSpec] | None, none: bool = False) -> tuple[NicSpec, ...] | None:
+    """Return the requested interfaces, or None if the options do not mention them."""
+    if none and given:
+        raise typer.BadParameter("not together with --nic", param_hint="--no-nics")
+    return tuple(given) if given else () if none else None

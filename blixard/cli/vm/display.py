@@ -1,0 +1,145 @@
+"""``blixard vm display``: proxies a VM's display to a local socket for a VNC viewer."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import sys
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import ExitStack, aclosing, contextmanager, suppress
+from typing import Annotated
+
+import typer
+
+from blixard.cli.base.options import command
+from blixard.cli.base.session import Session
+from blixard.cli.guest.vnc_proxy import Listener, local_address
+from blixard.cli.vm.commands import Name
+from blixard.model.errors import BlixardError, Code
+from blixard.model.vm import Graphics
+
+_READ_BYTES = 64 * 1024
+_ENDINGS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+
+Listen = Annotated[
+    str,
+    typer.Option(
+        "--listen",
+        metavar="ADDRESS",
+        help="Where the viewer connects: unix:PATH, a socket for you alone, or 127.0.0.1:PORT, "
+        "which every user of this machine can reach. Default: a socket in a new directory. "
+        "Example: --listen 127.0.0.1:5901.",
+    ),
+]
+
+
+def add_to(app: typer.Typer) -> None:
+    """Register the command in the group ``vm``."""
+    command(app, "display")(display)
+
+
+async def display(session: Session, name: Name, listen: Listen = "") -> None:
+    """Show a VM's screen to a VNC viewer on this machine, until Ctrl-C.
+
+    The VM needs graphics=vnc: blixard vm update web1 --graphics vnc, then restart it.
+    """
+    session.vm = name
+    address = local_address(listen, name)
+    vm = await session.client.vm(name)
+    if vm.spec.graphics is Graphics.NONE:
+        raise BlixardError(Code.FAILED_PRECONDITION, f"{name} has no screen", field="graphics")
+    with ExitStack() as stack:
+        try:
+            listener = stack.enter_context(address.listener())
+        except OSError as error:
+            raise BlixardError(
+                Code.INVALID_ARGUMENT, f"cannot listen: {error.strerror}", field="listen"
+            ) from error
+        await _serve(session, name, listener, stack.enter_context(_told_to_end()))
+    session.note(f"The display of {name} is no longer served.")
+
+
+@contextmanager
+def _told_to_end() -> Iterator[asyncio.Event]:
+    """Yield an event that is set on SIGINT, SIGTERM or SIGHUP."""
+    loop, stop = asyncio.get_running_loop(), asyncio.Event()
+    for number in _ENDINGS:
+        loop.add_signal_handler(number, stop.set)
+    try:
+        yield stop
+    finally:
+        for number in _ENDINGS:
+            loop.remove_signal_handler(number)
+
+
+async def _serve(session: Session, name: str, listener: Listener, stopped: asyncio.Event) -> None:
+    """Serve viewers until `stopped` is set, then disconnect them."""
+    viewers: set[asyncio.Task[None]] = set()
+
+    def came(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        viewer = asyncio.get_running_loop().create_task(_view(session, name, reader, writer))
+        viewers.add(viewer)
+        viewer.add_done_callback(went)
+
+    def went(viewer: asyncio.Task[None]) -> None:
+        if viewer.cancelled() or viewer.exception() is None:
+            viewers.discard(viewer)
+        else:
+            stopped.set()  # a bug; the exception is raised below
+
+    server = await asyncio.start_server(came, sock=listener.socket)
+    async with server:
+        where = {"name": name, "listen": listener.address}
+        session.result(where, f"The display of {name}: vncviewer {listener.viewer}")
+        sys.stdout.flush()  # a script may be waiting for this line while the command keeps running
+        session.note("Ctrl-C ends it.")
+        await stopped.wait()
+        server.close()
+        for viewer in viewers:
+            viewer.cancel()
+        for ended in await asyncio.gather(*viewers, return_exceptions=True):
+            if isinstance(ended, Exception):
+                raise ended
+
+
+async def _view(
+    session: Session, name: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+) -> None:
+    """Serve one viewer until the viewer or the display disconnects."""
+    gone = asyncio.Event()
+    loop = asyncio.get_running_loop()
+    showing = loop.create_task(_show(session, name, reader, writer, gone))
+    leaving = loop.create_task(gone.wait())
+    try:
+        await asyncio.wait({showing, leaving}, return_when=asyncio.FIRST_COMPLETED)
+    finally:
+        showing.cancel()
+        leaving.cancel()
+        (ended, _) = await asyncio.gather(showing, leaving, return_exceptions=True)
+        writer.close()
+    if isinstance(ended, BlixardError):
+        session.note(str(ended))
+    elif isinstance(ended, Exception) and not isinstance(ended, ConnectionError):
+        raise ended
+
+
+async def _show(
+    session: Session,
+    name: str,
+    reader: asyncio.StreamReader,
+    writer: asyncio.StreamWriter,
+    gone: asyncio.Event,
+) -> None:
+    async with aclosing(session.client.open_display(name, _said(reader, gone))) as shown:
+        async for data in shown:
+            writer.write(data)
+            await writer.drain()
+    session.note(f"The display of {name} hung up.")
+
+
+async def _said(reader: asyncio.StreamReader, gone: asyncio.Event) -> AsyncGenerator[bytes, None]:
+    """Yield the viewer's data, and set `gone` when the viewer disconnects."""
+    with suppress(ConnectionError):  # a reset also counts as a disconnect
+        while data := await reader.read(_READ_BYTES):
+            yield data
+    gone.set()

@@ -1,0 +1,134 @@
+"""``blixard vm export`` and ``blixard vm import``."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from blixard.cli.base import vm_fields
+from blixard.cli.base.options import Tenant, command
+from blixard.cli.base.progress import transferring
+from blixard.cli.base.session import Session
+from blixard.cli.base.wait import Patience, Wait, settled
+from blixard.cli.views.records import vm_line
+from blixard.cli.vm.adopt import DryRun, Networks, show_foreseen
+from blixard.cli.vm.clone import Source
+from blixard.model.sizes import format_bytes
+from blixard.model.vm import Power, WaitCondition
+
+
+def add_to(app: typer.Typer) -> None:
+    """Add the commands to ``blixard vm``."""
+    command(app, "export")(export)
+    command(app, "import")(import_)
+
+
+async def export(
+    session: Session,
+    name: Source,
+    file: Annotated[Path, typer.Argument(metavar="FILE", help="The tar archive to write.")],
+    force: Annotated[bool, typer.Option("--force", help="Replace FILE where it exists.")] = False,
+) -> None:
+    """Write a VM that is off, with its whole disk, to a tar archive here.
+
+    Its user-data is left out. Example: blixard vm export web1 web1.tar
+    """
+    session.vm = name
+    with transferring(name, quiet=session.settings.quiet) as report:
+        size = await session.client.export_vm(name, file, overwrite=force, progress=report)
+    session.result(
+        {"name": name, "file": str(file), "size_bytes": size},
+        f"{name} is in {file} ({format_bytes(size)})",
+    )
+
+
+async def import_(
+    session: Session,
+    file: Annotated[
+        Path,
+        typer.Argument(
+            metavar="FILE",
+            help="An archive of vm export, an .ova or .ovf, Proxmox's ID.conf, or a domain's XML.",
+        ),
+    ],
+    name: Annotated[
+        str, typer.Option("--name", metavar="NAME", help="Another name than the file says.")
+    ] = "",
+    vcpus: vm_fields.Vcpus = None,
+    memory: vm_fields.Memory = None,
+    disk: vm_fields.Disk = None,
+    hostname: vm_fields.Hostname = None,
+    network: Networks = None,
+    disks: Annotated[
+        list[Path] | None,
+        typer.Option(
+            "--disks", metavar="DIR", help="Where the disks lie, if not beside FILE. Repeatable."
+        ),
+    ] = None,
+    part: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--file",
+            metavar="PART=PATH",
+            help="The file or block device of one part, as scsi0=/dev/pve/vm-100-disk-0. "
+            "Repeatable.",
+        ),
+    ] = None,
+    root_disk: Annotated[
+        str,
+        typer.Option(
+            "--root-disk",
+            metavar="DISK",
+            help="Make this disk the root disk. Give its label (scsi1, vdb, vmdisk2) or file name.",
+        ),
+    ] = "",
+    dry_run: DryRun = False,
+    start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = False,
+    wait: Wait = True,
+    patience: Patience = None,
+    tenant: Tenant = "",
+) -> None:
+    """Create a VM from an archive of vm export, or from a machine of Proxmox, VMware or libvirt.
+
+    Its boot disk becomes an image, the others volumes. What is given replaces what the file says,
+    and what differs from the machine is listed. Example: blixard vm import shop.ova --network lan
+    """
+    # The name may come from the archive, so validate the other fields with a placeholder name.
+    spec, _ = vm_fields.given_spec(
+        name=name or "archive", vcpus=vcpus, memory_mib=memory, disk_mib=disk, hostname=hostname
+    )
+    power, goal = (
+        (Power.RUNNING, WaitCondition.RUNNING) if start else (Power.STOPPED, WaitCondition.DEFINED)
+    )
+    with transferring(file.name, quiet=session.settings.quiet) as report:
+        vm = await session.client.import_vm(
+            file,
+            name=name,
+            power=power,
+            vcpus=spec.vcpus,
+            memory_mib=spec.memory_mib,
+            disk_mib=spec.disk_mib,
+            hostname=spec.hostname,
+            progress=report,
+            tenant=tenant,
+            networks=network or (),
+            directories=disks or (),
+            files=dict(map(_part, part or ())),
+            dry_run=dry_run,
+            root_disk=root_disk,
+        )
+    if dry_run:
+        show_foreseen(session, vm)
+        return
+    session.vm = vm.spec.name
+    vm = await settled(session, vm, goal, wait, patience)
+    session.result(vm, vm_line(vm))
+
+
+def _part(text: str) -> tuple[str, Path]:
+    label, _, path = text.partition("=")
+    if not label or not path:
+        raise typer.BadParameter(f"{text} is not PART=PATH", param_hint="--file")
+    return label, Path(path).expanduser()  # the shell does not expand a ~ after =

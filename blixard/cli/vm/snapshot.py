@@ -1,0 +1,161 @@
+"""``blixard vm snapshot``: creates, lists, deletes and reverts to VM snapshots."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import StrEnum
+from typing import Annotated
+
+import typer
+
+from blixard.cli.base.completion import snapshot_names
+from blixard.cli.base.options import command
+from blixard.cli.base.progress import waiting
+from blixard.cli.base.session import Session
+from blixard.cli.base.tables import table
+from blixard.cli.base.wait import Patience, Wait, limit
+from blixard.cli.views.records import moment, vm_line
+from blixard.cli.vm.commands import Name
+from blixard.model.sizes import format_mib
+from blixard.model.vm import Power, VmSnapshot
+
+app = typer.Typer(help="Take, list and delete snapshots of VMs, and go back to them.")
+
+NewSnapshot = Annotated[str, typer.Argument(metavar="SNAPSHOT", help="Name of the snapshot.")]
+Snapshot = Annotated[
+    str,
+    typer.Argument(metavar="SNAPSHOT", help="Name of the snapshot.", autocompletion=snapshot_names),
+]
+
+
+class PowerAfter(StrEnum):
+    """A VM's power state after a revert."""
+
+    AS_IT_WAS = "as-it-was"
+    RUNNING = "running"
+    STOPPED = "stopped"
+
+
+def add_to(parent: typer.Typer) -> None:
+    """Add ``snapshot`` to the commands of ``blixard vm``."""
+    parent.add_typer(app, name="snapshot")
+
+
+@command(app, "create")
+async def create(
+    session: Session,
+    name: Name,
+    snapshot: NewSnapshot,
+    description: Annotated[str, typer.Option(metavar="TEXT", help="Text for people.")] = "",
+    wait: Wait = True,
+    patience: Patience = None,
+) -> None:
+    """Take a snapshot of a VM: its disk and, where it is on, its memory.
+
+    A guest that is on stands still while its memory is written.
+
+    Example: blixard vm snapshot create web1 before-upgrade
+    """
+    session.vm = name
+    with waiting(f"taking snapshot {snapshot} of {name}", quiet=session.settings.quiet):
+        new = await session.client.create_snapshot(name, snapshot, description=description)
+        if wait:
+            reply = await session.client.wait_snapshot(
+                name, snapshot, timeout_seconds=limit(patience)
+            )
+            new = reply.snapshot or new
+    session.result(new, f"snapshot {snapshot} of {name} is {new.state}{_content(new)}")
+
+
+@command(app, "list")
+async def list_(session: Session, name: Name) -> None:
+    """List a VM's snapshots, oldest first.
+
+    Example: blixard vm snapshot list web1
+    """
+    session.vm = name
+    reply = await session.client.snapshots(name)
+    if reply.reverting_to:
+        session.note(f"{name} is being reverted to {reply.reverting_to}")
+    session.show_list(
+        reply.snapshots,
+        [snapshot.name for snapshot in reply.snapshots],
+        lambda: snapshot_table(reply.snapshots),
+    )
+
+
+@command(app, "delete", asks="Delete snapshot {snapshot} of {name}")
+async def delete(
+    session: Session,
+    name: Name,
+    snapshot: Snapshot,
+    wait: Wait = True,
+    patience: Patience = None,
+) -> None:
+    """Delete a snapshot; the VM and its other snapshots stay as they are.
+
+    Example: blixard vm snapshot delete web1 before-upgrade --yes
+    """
+    session.vm = name
+    with waiting(f"deleting snapshot {snapshot} of {name}", quiet=session.settings.quiet):
+        vm = await session.client.delete_snapshot(name, snapshot)
+        if wait:
+            reply = await session.client.wait_snapshot(
+                name, snapshot, timeout_seconds=limit(patience)
+            )
+            vm = reply.vm or vm
+    done = "deleted" if wait else "being deleted"
+    session.result(vm, f"snapshot {snapshot} of {name} is {done}")
+
+
+@command(app, "revert", asks="Revert {name} to snapshot {snapshot}, and lose what it did since")
+async def revert(
+    session: Session,
+    name: Name,
+    snapshot: Snapshot,
+    power: Annotated[
+        PowerAfter, typer.Option(help="What the VM does afterwards.")
+    ] = PowerAfter.AS_IT_WAS,
+    wait: Wait = True,
+    patience: Patience = None,
+) -> None:
+    """Take a VM back to a snapshot. What it did since is lost.
+
+    Without memory in the snapshot, the VM boots with its present settings.
+
+    Example: blixard vm snapshot revert web1 before-upgrade --yes
+    """
+    session.vm = name
+    wanted = None if power is PowerAfter.AS_IT_WAS else Power(power.value)
+    with waiting(f"reverting {name} to {snapshot}", quiet=session.settings.quiet):
+        vm = await session.client.revert_vm(name, snapshot, power=wanted)
+        if wait:
+            reply = await session.client.wait_snapshot(
+                name, snapshot, timeout_seconds=limit(patience)
+            )
+            vm = reply.vm or vm
+    done = f"reverted to {snapshot}" if wait else f"being reverted to {snapshot}"
+    session.result(vm, f"{name} is {done}; {vm_line(vm)}" if wait else f"{name} is {done}")
+
+
+def snapshot_table(snapshots: Iterable[VmSnapshot]) -> str:
+    """Format snapshots as a table."""
+    headers = ("NAME", "STATE", "VM", "DISK", "CREATED", "DESCRIPTION")
+    return table(
+        headers,
+        (
+            (
+                snapshot.name,
+                snapshot.state.value,
+                f"{snapshot.power.value}, with memory" if snapshot.memory else snapshot.power.value,
+                format_mib(snapshot.disk_mib) if snapshot.disk_mib else "",
+                moment(snapshot.created_at_ms),
+                snapshot.message or snapshot.description,
+            )
+            for snapshot in snapshots
+        ),
+    )
+
+
+def _content(snapshot: VmSnapshot) -> str:
+    return ", with the guest's memory" if snapshot.memory else ""

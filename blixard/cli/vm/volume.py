@@ -1,0 +1,148 @@
+"""``blixard volume``: manages disks that outlive the VMs they are attached to."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from blixard.cli.base.completion import volume_names
+from blixard.cli.base.options import OfTenant, Tenant, command
+from blixard.cli.base.progress import waiting
+from blixard.cli.base.session import Session
+from blixard.cli.base.tables import owned, pairs
+from blixard.cli.base.values import seconds, size_mib
+from blixard.cli.views.records import moment
+from blixard.model.errors import BlixardError, Code
+from blixard.model.sizes import format_mib
+from blixard.model.volume import Volume, VolumeState
+
+app = typer.Typer(help="Create, grow and look at volumes: disks that outlive VMs.")
+
+NewName = Annotated[str, typer.Argument(metavar="NAME", help="Name of the volume.")]
+Name = Annotated[
+    str, typer.Argument(metavar="NAME", help="Name of the volume.", autocompletion=volume_names)
+]
+Size = Annotated[
+    int,
+    typer.Option("--size", parser=size_mib, metavar="SIZE", help="Size, as 10GiB or 512MiB."),
+]
+Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the node has done it.")]
+Patience = Annotated[
+    int | None,
+    typer.Option(
+        "--timeout", parser=seconds, metavar="TIME", help="How long to wait. Default: 5m."
+    ),
+]
+
+_PATIENCE_SECONDS = 300
+
+
+@command(app, "create")
+async def create(
+    session: Session,
+    name: NewName,
+    size: Size,
+    wait: Wait = True,
+    patience: Patience = None,
+    tenant: Tenant = "",
+) -> None:
+    """Create an empty volume: blixard volume create data --size 10GiB."""
+    with waiting(f"creating {name}", quiet=session.settings.quiet):
+        volume = await session.client.create_volume(name, size, tenant=tenant)
+        volume = await _settled(session, volume, wait, patience)
+    session.result(volume, _line(volume))
+
+
+@command(app, "list")
+async def list_(
+    session: Session,
+    node: Annotated[str, typer.Option(metavar="NODE", help="Only volumes of this node.")] = "",
+    vm: Annotated[str, typer.Option(metavar="VM", help="Only volumes of this VM.")] = "",
+    tenant: OfTenant = "",
+) -> None:
+    """List volumes."""
+    volumes = await session.client.volumes(node=node, vm=vm, tenant=tenant)
+    names = [volume.name for volume in volumes]
+    session.show_list(volumes, names, lambda: _table(volumes))
+
+
+@command(app, "show")
+async def show(session: Session, name: Name) -> None:
+    """Show everything about a volume."""
+    volume = await session.client.volume(name)
+    session.show(volume, lambda: _details(volume))
+
+
+@command(app, "resize")
+async def resize(
+    session: Session, name: Name, size: Size, wait: Wait = True, patience: Patience = None
+) -> None:
+    """Grow a volume; a guest that runs with it sees that at once."""
+    with waiting(f"growing {name}", quiet=session.settings.quiet):
+        volume = await session.client.resize_volume(name, size)
+        volume = await _settled(session, volume, wait, patience)
+    session.result(volume, _line(volume))
+
+
+@command(app, "delete", asks="Delete volume {name} and its data")
+async def delete(
+    session: Session, name: Name, wait: Wait = True, patience: Patience = None
+) -> None:
+    """Delete a volume that no VM has, with its data."""
+    with waiting(f"deleting {name}", quiet=session.settings.quiet):
+        reply = await session.client.delete_volume(name)
+        if wait:
+            await _gone(session, name, patience)
+    session.result(reply.volume or {}, f"{name} is {'deleted' if wait else 'being deleted'}")
+
+
+async def _settled(session: Session, volume: Volume, wait: bool, patience: int | None) -> Volume:
+    """Wait until the node has applied the change, if `wait` is set, and return the volume."""
+    if not wait:
+        return volume
+    limit = _PATIENCE_SECONDS if patience is None else patience
+    volume = await session.client.volume(volume.name, wait_seconds=limit)
+    if volume.state is VolumeState.FAILED:
+        raise BlixardError(Code.FAILED_PRECONDITION, volume.message)
+    return volume
+
+
+async def _gone(session: Session, name: str, patience: int | None) -> None:
+    limit = _PATIENCE_SECONDS if patience is None else patience
+    try:
+        await session.client.volume(name, wait_seconds=limit)
+    except BlixardError as error:
+        if error.code is not Code.NOT_FOUND:
+            raise
+
+
+def _line(volume: Volume) -> str:
+    return f"{volume.name} is {volume.state.value} on {volume.node}, {format_mib(volume.size_mib)}"
+
+
+def _table(volumes: tuple[Volume, ...]) -> str:
+    headers = ("NAME", "STATE", "NODE", "SIZE", "VM")
+    return owned(
+        headers,
+        ((v.name, v.state.value, v.node, format_mib(v.size_mib), v.attached_to) for v in volumes),
+        (v.tenant for v in volumes),
+    )
+
+
+def _details(volume: Volume) -> str:
+    grown = volume.seen_mib == volume.size_mib
+    return pairs(
+        (
+            ("name", volume.name),
+            ("tenant", volume.tenant),
+            ("state", volume.state.value),
+            ("message", volume.message),
+            ("node", volume.node),
+            ("size", format_mib(volume.size_mib)),
+            ("size so far", "" if grown else format_mib(volume.seen_mib)),
+            ("attached to", volume.attached_to),
+            ("uuid", volume.uuid),
+            ("created", moment(volume.created_at_ms)),
+        )
+    )

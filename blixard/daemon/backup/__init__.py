@@ -1,0 +1,1 @@
+"""Builds the backup stores and the schedule loop."""

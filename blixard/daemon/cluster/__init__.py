@@ -1,0 +1,1 @@
+"""Starts consensus: bootstrap, registration, the cluster loops and recovery from lost quorum."""

@@ -1,0 +1,128 @@
+"""Builds the configured consensus engine (embedded Raft or etcd)."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, TypeAlias
+
+from blixard.config.settings import Settings
+from blixard.consensus.core.messages import ConfState
+from blixard.consensus.raft import options as raft_options
+from blixard.consensus.raft.engine import RaftEngine
+from blixard.consensus.raft.ports import Network
+from blixard.consensus.storage.raft.identity import Identity
+from blixard.daemon.cluster.bootstrap import new_identity, open_log
+from blixard.model.errors import BlixardError, Code
+from blixard.model.member import MemberRole
+from blixard.security.node_identity import NodeIdentity
+from blixard.state.machine import StateMachine
+
+if TYPE_CHECKING:
+    from blixard.consensus.etcd.engine import EtcdEngine
+
+Engine: TypeAlias = "RaftEngine | EtcdEngine"
+"""Either engine. Both provide `Consensus`, `Membership`, `Inbox` and the node's identity."""
+
+
+def make_engine(
+    settings: Settings,
+    machine: StateMachine,
+    network: Network,
+    *,
+    name_of: Callable[[int], str],
+    before_snapshot: Callable[[int], None],
+) -> Engine:
+    """Create the engine without starting it.
+
+    :param network: the peer network; only the Raft engine uses it.
+    :param name_of: maps a member ID to the member's name.
+    :param before_snapshot: passed to the engine unchanged.
+    """
+    data, every = Path(settings.node.data_dir), settings.consensus.snapshot_every_entries
+    if settings.consensus.engine != "etcd":
+        return RaftEngine(
+            machine,
+            network,
+            open_store=partial(open_log, data),
+            random=secrets.randbelow,
+            name_of=name_of,
+            options=raft_options.Options(snapshot_entries=every),
+            before_snapshot=before_snapshot,
+        )
+    # Imported late: the etcd modules are slow to import and the Raft engine does not need them.
+    from blixard.consensus.etcd import options as etcd_options  # noqa: PLC0415
+    from blixard.consensus.etcd.access import Access  # noqa: PLC0415
+    from blixard.consensus.etcd.engine import EtcdEngine  # noqa: PLC0415
+
+    etcd = settings.consensus.etcd
+    return EtcdEngine(
+        data / "etcd",
+        machine,
+        member=settings.node.name,
+        access=Access(
+            endpoints=etcd.endpoints,
+            ca_file=_path(etcd.ca_file),
+            cert_file=_path(etcd.cert_file),
+            key_file=_path(etcd.key_file),
+            user=etcd.user,
+            password_file=_path(etcd.password_file),
+        ),
+        prefix=etcd.prefix,
+        founder=partial(_found_on_etcd, settings),
+        configuration=partial(_configuration, machine),
+        name_of=name_of,
+        options=etcd_options.Options(snapshot_entries=every),
+        before_snapshot=before_snapshot,
+    )
+
+
+class Settled:
+    """`blixard.services.base.context.Moves` for an etcd node, which cannot change cluster while
+    running.
+    """
+
+    async def enter(self, addresses: Sequence[str], token: str) -> NodeIdentity:
+        """Raise UNSUPPORTED."""
+        raise self._unsupported()
+
+    async def leave(self) -> None:
+        """Raise UNSUPPORTED."""
+        raise self._unsupported()
+
+    def _unsupported(self) -> BlixardError:
+        return BlixardError(
+            Code.UNSUPPORTED,
+            "the settings say in which etcd this node's cluster is, so it cannot change its "
+            "cluster while it runs: stop it, move its data directory away, set consensus.etcd "
+            "anew, and cluster.join to join the cluster that is there",
+        )
+
+
+def _path(text: str) -> Path | None:
+    return Path(text) if text else None
+
+
+def _found_on_etcd(settings: Settings) -> Identity:
+    """Return the identity for a new log. :raises BlixardError: if this node already had a log."""
+    data, etcd = Path(settings.node.data_dir), settings.consensus.etcd
+    if (data / "pki").exists():
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{data} has a cluster's certificates, but there is no log at {etcd.prefix} in etcd: "
+            "restore etcd from a backup, correct consensus.etcd, or move the directory away to "
+            "begin anew. The log of another engine does not move there",
+        )
+    return new_identity()
+
+
+def _configuration(machine: StateMachine, own: int) -> ConfState:
+    """Derive the configuration from the members table; if it is empty, only this node votes."""
+    members = machine.state.members_sorted()
+    if not members:
+        return ConfState(voters=(own,))
+    voters = sorted(member.id for member in members if member.role is MemberRole.VOTER)
+    others = sorted(member.id for member in members if member.role is not MemberRole.VOTER)
+    return ConfState(voters=tuple(voters), learners=tuple(others))

@@ -1,0 +1,226 @@
+"""Implements ``blixardd --recover`` and ``--restore``, which force a new single-node cluster.
+
+Both prepare first and replace the log only in `Fresh.begin`. The log continues in a new incarnation
+with this node as the only voter. The other nodes are no longer members and must join again.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import resource
+import secrets
+from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
+
+from blixard.config.settings import Settings
+from blixard.consensus.core.messages import EntryKind, SnapshotMeta
+from blixard.consensus.storage.raft.identity import Identity, read_identity
+from blixard.consensus.storage.raft.layout import DirectoryState, state_of
+from blixard.consensus.storage.raft.recovering import all_entries, create_alone, put_in_place
+from blixard.consensus.storage.raft.store import RaftStore
+from blixard.daemon.telemetry.audited_state import audited, open_trail
+from blixard.model.audit import AuditEvent
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.member import MEMBER_ID_MAX
+from blixard.model.sizes import format_bytes
+from blixard.security.audit.trail import Trail
+from blixard.state import audit, codec
+from blixard.state.apply import UnknownLevel
+from blixard.state.cluster import ClusterState
+from blixard.state.nodes import force_new_cluster
+from blixard.state.nodes.state_backup import HEAD, unpack
+
+MIB = 1024**2
+
+
+@dataclass(frozen=True, kw_only=True)
+class Fresh:
+    """The prepared state of the recovered cluster.
+
+    `lost` lists the members that are dropped. `after` is the entry from which the log continues.
+    """
+
+    data: Path
+    trail: Trail
+    node: str
+    method: str
+    identity: Identity
+    after: SnapshotMeta
+    state: ClusterState
+    lost: tuple[str, ...]
+
+    def begin(self, now_ms: int) -> Path | None:
+        """Replace the log. Return the path where the old log is kept, or None if there was none.
+
+        :raises BlixardError: on failure; the old log is then still in place.
+        """
+        raft, fresh = self.data / "raft", self.data / "raft.new"
+        create_alone(fresh, self.identity, after=self.after, state=codec.pieces(self.state))
+        self.trail.changed(
+            self.after.index + 1,
+            AuditEvent(
+                at_ms=now_ms,
+                principal="local root",
+                method=self.method,
+                resource=f"cluster/{self.identity.cluster_id}",
+                fields=tuple(f"without={name}" for name in self.lost),
+                code=audit.OK,
+                node=self.node,
+            ),
+        )
+        self.trail.flush()
+        kept = self.data / f"raft.before-{self.identity.incarnation}"
+        had_log = raft.exists()
+        put_in_place(fresh, raft, kept)
+        return kept if had_log else None
+
+
+def finish(data: Path) -> bool:
+    """Complete an earlier attempt that was interrupted in its last step; return whether it was."""
+    raft, fresh = data / "raft", data / "raft.new"
+    if raft.exists() or state_of(fresh) is not DirectoryState.MEMBER:
+        return False
+    put_in_place(fresh, raft, raft)
+    return True
+
+
+def from_log(settings: Settings, now_ms: int) -> Fresh:
+    """Prepare recovery from lost quorum, using every entry in this node's log.
+
+    :raises BlixardError: FAILED_PRECONDITION if the daemon is running or the log holds no state.
+    """
+    data, name = Path(settings.node.data_dir), settings.node.name
+    if state_of(data / "raft") is DirectoryState.SINGLE_NODE:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{data / 'raft'} is of a version without members, and has lost none: start the daemon",
+        )
+    store = RaftStore.open(data / "raft")
+    try:
+        trail = _trail(settings)
+        state = _replayed(store, trail)
+        last = SnapshotMeta(store.last_index(), store.term(store.last_index()))
+        own = state.members.get(name)
+        if own is None or own.id != store.identity.node_id:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"the log of {name} does not know it as a member yet: recover another node",
+            )
+        return _fresh(
+            settings, trail, "recover", store.identity, now_ms=now_ms, after=last, state=state
+        )
+    finally:
+        store.close()
+
+
+def from_backup(settings: Settings, file: Path, now_ms: int) -> Fresh:
+    """Prepare recovery from a state backup, after the loss of all nodes.
+
+    :raises BlixardError: INVALID_ARGUMENT if the file is not a usable backup.
+    """
+    try:
+        state = unpack(_read_backup(file))
+    except OSError as error:
+        raise invalid("--restore", f"cannot read {file}: {error.strerror}") from error
+    except ValueError as error:
+        raise invalid("--restore", f"{file} cannot be restored: {error}") from error
+    except MemoryError:
+        why = "this process ran out of memory: raise its limit, or restore on a host with more"
+        raise invalid("--restore", f"{file} cannot be restored: {why}") from None
+    data, name = Path(settings.node.data_dir), settings.node.name
+    found = read_identity(data / "raft")
+    after, identity = SnapshotMeta(), None if found is None else found[0]
+    if identity is not None:
+        store = RaftStore.open(data / "raft")  # also proves that no daemon runs
+        after = SnapshotMeta(store.last_index(), store.term(store.last_index()))
+        store.close()
+    if identity is None or identity.cluster_id != state.cluster_id:
+        own = state.members.get(name)
+        number = secrets.randbelow(MEMBER_ID_MAX) + 1 if own is None else own.id
+        identity = Identity(cluster_id=state.cluster_id, node_id=number, incarnation=0)
+    trail = _trail(settings)
+    state = force_new_cluster.without_tokens(state)
+    return _fresh(settings, trail, "restore", identity, now_ms=now_ms, after=after, state=state)
+
+
+def backup_bytes_max() -> int:
+    """Return half of the usable memory: a larger backup and its decoded state do not both fit."""
+    limits = [resource.getrlimit(kind)[0] for kind in (resource.RLIMIT_AS, resource.RLIMIT_DATA)]
+    host = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    return min([host, *(limit for limit in limits if limit != resource.RLIM_INFINITY)]) // 2
+
+
+def _read_backup(file: Path) -> bytes:
+    """Read a backup from a file or pipe. If the header does not match, return only the header.
+
+    :raises ValueError: if the backup is too large.
+    """
+    limit = backup_bytes_max()
+    with file.open("rb") as opened:
+        if (head := opened.read(len(HEAD))) != HEAD:
+            return head
+        content = io.BytesIO()  # returns its bytes without the copy that a join would make
+        content.write(head)
+        file_size = os.fstat(opened.fileno()).st_size
+        while max(file_size, content.tell()) <= limit:
+            if not content.write(opened.read(MIB)):
+                return content.getvalue()
+    raise ValueError(
+        f"it is longer than {format_bytes(limit)}, half of this host's memory or of this "
+        "process's limit (ulimit -v, -d): restore it with more memory"
+    )
+
+
+def _fresh(
+    settings: Settings,
+    trail: Trail,
+    method: str,
+    identity: Identity,
+    *,
+    now_ms: int,
+    after: SnapshotMeta,
+    state: ClusterState,
+) -> Fresh:
+    # Time-based, so that two nodes that are both recovered by mistake do not accept each other.
+    incarnation = max(identity.incarnation + 1, now_ms // 1000)
+    return Fresh(
+        data=Path(settings.node.data_dir),
+        trail=trail,
+        node=settings.node.name,
+        method=method,
+        identity=Identity(
+            cluster_id=state.cluster_id, node_id=identity.node_id, incarnation=incarnation
+        ),
+        # Never reuse an index that is already in the audit log.
+        after=SnapshotMeta(max(after.index, trail.index), after.term),
+        state=force_new_cluster.alone(state, settings.node.name, identity.node_id),
+        lost=tuple(
+            member.name for member in state.members_sorted() if member.name != settings.node.name
+        ),
+    )
+
+
+def _trail(settings: Settings) -> Trail:
+    keep_bytes = settings.audit.keep_mb * MIB or None
+    trail = Trail(Path(settings.node.data_dir) / "audit", keep_bytes=keep_bytes)
+    open_trail(trail)
+    return trail
+
+
+def _replayed(store: RaftStore, trail: Trail) -> ClusterState:
+    """Replay the complete log and return the state. Missing audit records are added."""
+    machine = audited(trail)
+    if store.newest is not None and (data := b"".join(store.newest.data())):
+        machine.restore(machine.decode(data), store.newest.meta.index)
+    try:
+        for entry in all_entries(store):
+            if entry.kind is EntryKind.NORMAL and entry.data:
+                machine.apply(entry.index, entry.data)
+    except (UnknownLevel, msgspec.MsgspecError) as error:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION, f"this version cannot read the log: {error}"
+        ) from error
+    return machine.state

@@ -1,0 +1,110 @@
+"""Changes a running node's cluster or role: stage the files, stop, commit, restart."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+from blixard.aiokit.blocking import in_thread
+from blixard.config.settings import Settings
+from blixard.consensus.storage.raft.identity import change_role
+from blixard.daemon.joining import staging
+from blixard.daemon.node import Node
+from blixard.model.errors import BlixardError, Code
+from blixard.model.member import MemberRole
+from blixard.security.node_identity import NodeIdentity
+from blixard.services.cluster.join import why_not_entered
+
+RETRY_SECONDS = 1.0
+
+
+class Mover:
+    """Implements `blixard.services.base.context.Moves` for `node`, which is assigned after
+    construction.
+
+    `staged` is set when the node must stop. The caller then calls `decide` and restarts the daemon.
+    """
+
+    node: Node
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+        self._data = Path(settings.node.data_dir)
+        self._to = ""
+        self._agent: bool | None = None
+        self.staged = asyncio.Event()
+
+    async def enter(self, addresses: Sequence[str], token: str) -> NodeIdentity:
+        """As Moves.enter."""
+        from blixard.daemon.joining.joiner import Joiner  # noqa: PLC0415 - rarely needed
+
+        # Use the log's identity: a host that was admitted but never served has no state.
+        left, before = self.node.identity.cluster_id, self.node.reason
+        self.node.reason = "joining another cluster"
+        try:
+            identity = await Joiner(self._settings, left=left).stage(addresses, token)
+        except BaseException:
+            self.node.reason = before
+            raise
+        self._to = identity.cluster_id
+        self.staged.set()
+        return identity
+
+    async def leave(self) -> None:
+        """As Moves.leave."""
+        try:
+            await in_thread(
+                partial(staging.stage_alone, self._data, left=self.node.identity.cluster_id)
+            )
+        except OSError as error:
+            raise _unwritable(self._data, error) from error
+        self.node.reason = "leaving its cluster"
+        self.staged.set()
+
+    async def follow_role(self) -> None:
+        """Request a restart when the node's role changes to or from agent."""
+        async for _ in self.node.consensus.watch():
+            while self._has_other_role():
+                try:
+                    # The local state may be stale, and a voter must not leave by mistake.
+                    await self.node.consensus.read_index()
+                except BlixardError:
+                    await asyncio.sleep(RETRY_SECONDS)
+                    continue
+                if self._has_other_role():
+                    self._agent = not self.node.engine.identity.agent
+                    self.node.reason = "changing its role in the cluster"
+                    self.staged.set()
+                    return
+
+    def _has_other_role(self) -> bool:
+        engine = self.node.engine
+        number, agent = engine.identity.node_id, engine.identity.agent
+        member = self.node.state.member_of(number)
+        if member is None or (member.role is MemberRole.AGENT) is agent:
+            return False
+        configuration = engine.standing().configuration
+        return agent or number not in (*configuration.voters, *configuration.voters_outgoing)
+
+    def decide(self) -> None:
+        """Commit the staged change after the node has stopped, unless it came into use meanwhile.
+
+        :raises BlixardError: if the change is not made.
+        """
+        if self._agent is not None:
+            change_role(self._data / "raft", agent=self._agent)
+            return
+        state = self.node.state
+        another = self._to not in ("", state.cluster_id)
+        if another and (why := why_not_entered(state, self._settings.node.name)):
+            raise BlixardError(Code.FAILED_PRECONDITION, why)
+        try:
+            staging.decide(self._data)
+        except OSError as error:
+            raise _unwritable(self._data, error) from error
+
+
+def _unwritable(data: Path, error: OSError) -> BlixardError:
+    return BlixardError(Code.UNAVAILABLE, f"{data}: cannot change files there: {error}")

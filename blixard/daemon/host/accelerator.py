@@ -1,0 +1,84 @@
+"""Selects the accelerator (KVM or TCG) from the settings or by running a probe guest."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import structlog
+
+from blixard.aiokit.blocking import in_thread
+from blixard.config.settings import Settings
+from blixard.daemon.host import facts as host
+from blixard.hypervisor.contract.backend import Accelerator
+
+KVM_DEVICE = Path("/dev/kvm")
+
+_log = structlog.get_logger(__name__)
+
+
+async def find_accelerator(settings: Settings) -> Accelerator:
+    """Return the configured accelerator, or the probe result, which is cached per host boot.
+
+    :raises BlixardError: FAILED_PRECONDITION if QEMU is missing.
+    """
+    if settings.vm.accelerator != "auto":
+        return Accelerator(settings.vm.accelerator)
+    if not await in_thread(_can_open_kvm):
+        return Accelerator.TCG
+    kept = Path(settings.node.data_dir) / "accelerator"
+    mark = f"{host.boot_id()} {shutil.which('qemu-system-x86_64')}"
+    known = await in_thread(lambda: _read_kept(kept, mark))
+    if known is not None:
+        return known
+    from blixard.hypervisor.libvirt.host.accelerator import probe  # noqa: PLC0415 - rarely needed
+
+    found = await probe()
+    if found is Accelerator.TCG:
+        _log.warning(
+            "KVM is there but ran no guest; guests are emulated and slow. "
+            "Say vm.accelerator = 'kvm' to use it all the same"
+        )
+    await in_thread(lambda: _keep(kept, f"{mark} {found.value}\n"))
+    return found
+
+
+def _can_open_kvm() -> bool:
+    """Return whether this process can open /dev/kvm, and log the reason if not. Blocking."""
+    try:
+        KVM_DEVICE.open("r+b", buffering=0).close()
+    except FileNotFoundError:
+        from blixard.hypervisor.libvirt.host.accelerator import cpu_flags  # noqa: PLC0415 - only without KVM
+
+        if cpu_flags().isdisjoint({"vmx", "svm"}):
+            _log.info("the CPU does not support virtualization; guests are emulated and slow")
+        else:
+            _log.warning(
+                "the KVM module is not loaded; guests are emulated and slow",
+                remedy="modprobe kvm_intel (or kvm_amd), then restart blixardd",
+            )
+    except OSError as error:
+        _log.warning(
+            "cannot open /dev/kvm; guests are emulated and slow",
+            error=error.strerror,
+            remedy="restart blixardd: systemd denies a device that appeared after the unit started",
+        )
+    else:
+        return True
+    return False
+
+
+def _read_kept(kept: Path, mark: str) -> Accelerator | None:
+    try:
+        cached_mark, _, value = kept.read_text().strip().rpartition(" ")
+        return Accelerator(value) if cached_mark == mark else None
+    except (OSError, ValueError):
+        return None
+
+
+def _keep(kept: Path, line: str) -> None:
+    """Cache the probe result for the next start. A write failure is only logged."""
+    try:
+        kept.write_text(line)
+    except OSError as error:
+        _log.warning("cannot keep which accelerator was found", error=str(error))

@@ -1,0 +1,52 @@
+"""Provides identities, credentials and addresses to the processes that run data channels."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+
+from blixard.config.forms import is_unspecified, parse_bind_address
+from blixard.dataplane.channel.identity import Credentials, Peer
+from blixard.model.errors import BlixardError, Code
+from blixard.model.member import MemberRecord
+from blixard.security.node_identity import NodeIdentity
+from blixard.security.pki import NodeCredentials
+
+
+def peer_of(cluster_id: str, member: MemberRecord) -> Peer:
+    """Return the identity expected at the other end of a data channel."""
+    identity = NodeIdentity(cluster_id=cluster_id, name=member.name, number=member.id)
+    return Peer(name=identity.name, uri=identity.uri, host=identity.host)
+
+
+def credentials_of(held: NodeCredentials) -> Credentials:
+    """Return this node's credentials for data channels."""
+    return Credentials(chain=held.chain_pem, key=held.key_pem, ca=held.ca_cert_pem)
+
+
+def listen(address: str) -> socket.socket:
+    """Listen for data channels. :raises OSError: if the address cannot be bound."""
+    host, port = parse_bind_address(address)
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    return socket.create_server(
+        (host, port), family=family, backlog=128, dualstack_ipv6=host == "::"
+    )
+
+
+def told_host(address: str) -> str:
+    """Return the host to advertise for a bind address; '' means the member's own address."""
+    host, _ = parse_bind_address(address)
+    return "" if is_unspecified(host) else host
+
+
+async def host_of(told: str, member: MemberRecord) -> str:
+    """Resolve a host that a member advertised (`told_host`), for processes that do not use DNS.
+
+    :raises BlixardError: UNAVAILABLE if the host cannot be resolved.
+    """
+    host = told or member.address.rpartition(":")[0].strip("[]")
+    try:
+        found = await asyncio.get_running_loop().getaddrinfo(host, 0, type=socket.SOCK_STREAM)
+    except (OSError, UnicodeError) as error:  # UnicodeError: not a valid host name
+        raise BlixardError(Code.UNAVAILABLE, f"{host} has no address: {error}") from error
+    return str(found[0][4][0])

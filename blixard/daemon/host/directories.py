@@ -1,0 +1,38 @@
+"""Creates the configured directories before anything is opened in them."""
+
+from __future__ import annotations
+
+import errno
+from pathlib import Path
+
+from blixard.config.settings import Settings
+from blixard.hypervisor.host.layout import Layout
+from blixard.images.blobs.layout import make_passable
+from blixard.model.errors import BlixardError, Code
+
+_EDIT = (
+    "its unit, or a mount, keeps it from writing there: make it yourself (mkdir -p), then sudo "
+    "systemctl edit blixardd, and in [Service] ReadWritePaths={}"
+)
+
+
+def prepare(settings: Settings) -> None:
+    """Create the disk and image directories so that QEMU's user can traverse them. Blocking.
+
+    :raises BlixardError: FAILED_PRECONDITION with the directory and the remedy.
+    """
+    data, images = Path(settings.node.data_dir), Path(settings.p2p.image_cache_dir)
+    for setting, directory in (
+        ("node.data_dir", data),
+        ("node.data_dir", Layout(data).vms),
+        ("p2p.image_cache_dir", images),
+    ):
+        try:
+            make_passable(directory)
+        except OSError as error:
+            remedy = f"; {_EDIT.format(directory)}" if error.errno == errno.EROFS else ""
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"cannot make the directory {directory}: {error.strerror}{remedy}",
+                field=setting,
+            ) from error

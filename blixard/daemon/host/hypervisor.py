@@ -1,0 +1,52 @@
+"""Builds the configured hypervisor backend."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+from blixard.config.settings import Settings
+from blixard.daemon.host.accelerator import find_accelerator
+from blixard.hypervisor.contract.backend import Backend
+from blixard.hypervisor.networks.table import NetworkTable
+from blixard.model.errors import BlixardError, Code
+
+
+async def make_backend(
+    settings: Settings, *, owner: str, clock_trusted: Callable[[], bool] = lambda: True
+) -> Backend:
+    """Create the backend without opening it.
+
+    :param owner: marks this node's domains, so that other domains on the host are not touched.
+    :param clock_trusted: whether guests may get the time from this host's clock.
+    :raises BlixardError: FAILED_PRECONDITION if the host lacks a prerequisite.
+    """
+    if settings.vm.backend == "fake":
+        from blixard.hypervisor.fake import FakeBackend  # noqa: PLC0415 - not needed on real hosts
+
+        return FakeBackend(Path(settings.node.data_dir) / "fake", networks=networks(settings))
+    try:
+        # libvirt's bindings belong to the host and are not needed for the other backend.
+        from blixard.hypervisor.libvirt.backend import LibvirtBackend  # noqa: PLC0415
+    except ImportError as error:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"the Python bindings of libvirt are missing ({error}): install python3-libvirt",
+        ) from error
+    accelerator = await find_accelerator(settings)
+    return LibvirtBackend(
+        accelerator,
+        owner=owner,
+        uri=settings.vm.libvirt_uri,
+        networks=networks(settings),
+        clock_trusted=clock_trusted,
+    )
+
+
+def networks(settings: Settings) -> NetworkTable:
+    """Return the VM networks defined in the settings."""
+    return NetworkTable(
+        bridges={name: network.bridge for name, network in settings.networks.items()},
+        nat_name=settings.vm.nat_network,
+        nat_subnet=settings.vm.nat_subnet,
+    )

@@ -1,0 +1,60 @@
+"""Announces this node's HTTPS listener on the local network by multicast DNS."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+
+import structlog
+from zeroconf.asyncio import AsyncServiceInfo, AsyncZeroconf
+
+from blixard.aiokit.blocking import in_thread
+from blixard.client.discovery.mdns import CLUSTER, SERVICE
+from blixard.config.forms import is_unspecified, parse_bind_address
+from blixard.daemon.host import facts as host
+from blixard.security.node_identity import NodeIdentity
+
+_log = structlog.get_logger(__name__)
+
+_ANYWHERE = "192.0.2.1"  # in an example network (RFC 5737), so the default route applies
+
+
+async def announce(who: NodeIdentity, listener: str) -> None:
+    """Announce the listener until cancelled, then withdraw the announcement.
+
+    Only one address is announced, and only on its own network: other addresses are useless there,
+    and VM networks do not need the announcement.
+
+    :param listener: the listener's address, as ``HOST:PORT``.
+    :raises Exception: on any failure; `failed` logs the error.
+    """
+    name, port = parse_bind_address(listener)
+    address = await in_thread(lambda: _address(name))
+    async with AsyncZeroconf(interfaces=[address]) as network:
+        info = AsyncServiceInfo(
+            SERVICE,
+            f"{_instance(who)}.{SERVICE}",
+            port=port,
+            properties={CLUSTER: who.cluster_id},
+            server=f"{who.name}.{who.cluster_id}.local.",
+            parsed_addresses=[address],
+        )
+        await (await network.async_register_service(info, allow_name_change=True))
+        _log.info("announced", address=address, port=port)
+        await asyncio.get_running_loop().create_future()
+
+
+def failed(error: BaseException) -> None:
+    """Log a failed announcement. The node keeps serving."""
+    _log.warning("cannot announce this node by multicast DNS", error=str(error) or repr(error))
+
+
+def _instance(who: NodeIdentity) -> str:
+    """Return the instance label, with a cluster ID prefix because node names can repeat."""
+    cluster = who.cluster_id[:8]
+    return f"{who.name[: 62 - len(cluster)]}-{cluster}"
+
+
+def _address(name: str) -> str:
+    """Return the listener's IPv4 address; for a wildcard, the default route's source address."""
+    return host.address_towards(_ANYWHERE) if is_unspecified(name) else socket.gethostbyname(name)

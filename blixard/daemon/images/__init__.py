@@ -1,0 +1,1 @@
+"""Builds the image store and peer-to-peer image transfer. Start with `setup`."""

@@ -1,0 +1,63 @@
+"""Builds a node's image store, fetcher and scrubber from its settings."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+
+from blixard.config.settings import Settings
+from blixard.images.formats.manifest import Kind
+from blixard.images.importing.check import Examiner
+from blixard.images.remote.addresses import parse_networks
+from blixard.images.remote.fetch import Fetcher, Limits
+from blixard.images.remote.ssh import SftpAccess
+from blixard.images.scrub import Scrub
+from blixard.images.store import ImageStore
+from blixard.observability.metrics import Metrics
+from blixard.security.sandbox import image_sandbox
+
+MIB = 1024**2
+GIB = 1024**3
+
+
+def make_store(settings: Settings, level: Callable[[], int]) -> ImageStore:
+    """Create the store without opening it. `level` returns the cluster's current feature level."""
+    return ImageStore(
+        Path(settings.p2p.image_cache_dir),
+        max_bytes=settings.p2p.max_cache_size_gb * GIB,
+        max_virtual_size_bytes=settings.images.max_virtual_size_gb * GIB,
+        examine=Examiner(image_sandbox()),
+        manifest_kind=lambda: Kind.at_level(level()),
+    )
+
+
+def make_fetcher(settings: Settings, store: ImageStore) -> Fetcher:
+    """Create the fetcher that imports images from URLs."""
+    images = settings.images
+    return Fetcher(
+        store,
+        allowed=parse_networks(images.allow_addresses),
+        concurrency=images.fetch_concurrency,
+        limits=Limits(total_seconds=images.fetch_timeout_seconds),
+        sftp=SftpAccess(
+            known_hosts_file=_path(images.sftp_known_hosts_file),
+            key_file=_path(images.sftp_key_file),
+        ),
+    )
+
+
+def make_scrub(
+    settings: Settings, store: ImageStore, metrics: Metrics, report: Callable[[], Awaitable[None]]
+) -> Scrub:
+    """Create the scrubber that periodically verifies images. `report` is passed to `Scrub`."""
+    return Scrub(
+        store,
+        interval_seconds=settings.images.scrub_interval_hours * 3600,
+        bytes_per_second=settings.images.scrub_rate_mib * MIB,
+        report=report,
+        observe=metrics.image_scrub_bytes.inc,
+    )
+
+
+def _path(text: str) -> Path | None:
+    return Path(text) if text else None

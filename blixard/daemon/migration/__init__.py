@@ -1,0 +1,1 @@
+"""Connects migrations to the tunnel process."""

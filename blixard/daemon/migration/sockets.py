@@ -1,0 +1,86 @@
+"""Manages the Unix sockets of a migration on this host."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import socket
+from contextlib import suppress
+from pathlib import Path
+
+from blixard.dataplane.tunnel.names import STREAMS
+from blixard.hypervisor.contract.migration import Sockets
+from blixard.images.blobs.layout import make_passable
+from blixard.model.errors import BlixardError, Code
+
+REACH_SECONDS = 10.0
+"""Time allowed for the incoming guest's QEMU to start listening."""
+_LOOK_SECONDS = 0.02
+_NOT_YET = (errno.ENOENT, errno.ECONNREFUSED, errno.EAGAIN)
+"""Errors to retry: the socket is missing, has no listener, or has a full backlog."""
+_WAITING = 8
+
+
+def listen(sockets: Sockets) -> list[socket.socket]:
+    """Listen on all sockets, for root only, in the order of
+    `blixard.dataplane.tunnel.names.STREAMS`.
+
+    The hypervisor's user may traverse the directory: it receives a socket from root and connects.
+
+    :raises OSError: if a socket cannot be created.
+    """
+    listening: list[socket.socket] = []
+    try:
+        for path in _paths(sockets):
+            make_passable(path.parent)
+            path.unlink(missing_ok=True)  # left by an interrupted attempt
+            listener = socket.socket(socket.AF_UNIX)
+            listening.append(listener)
+            listener.bind(str(path))
+            path.chmod(0o600)
+        for listener in listening:
+            listener.listen(_WAITING)
+    except BaseException:
+        for listener in listening:
+            listener.close()
+        remove(sockets)
+        raise
+    return listening
+
+
+def remove(sockets: Sockets) -> None:
+    """Remove the sockets, and their directory if it is then empty."""
+    for path in _paths(sockets):
+        with suppress(OSError):
+            path.unlink(missing_ok=True)
+    for directory in {path.parent for path in _paths(sockets)}:
+        with suppress(OSError):
+            directory.rmdir()
+
+
+async def connect(path: str) -> socket.socket:
+    """Connect to a socket, retrying while its listener starts.
+
+    :raises BlixardError: UNAVAILABLE if nothing listens in time.
+    """
+    loop = asyncio.get_running_loop()
+    until = loop.time() + REACH_SECONDS
+    while True:
+        connection = socket.socket(socket.AF_UNIX)
+        connection.setblocking(False)
+        try:
+            connection.connect(path)
+        except OSError as error:
+            connection.close()
+            if error.errno not in _NOT_YET or loop.time() >= until:
+                raise BlixardError(
+                    Code.UNAVAILABLE, f"cannot connect to {path}: {error.strerror}"
+                ) from error
+            await asyncio.sleep(_LOOK_SECONDS)
+        else:
+            connection.setblocking(True)  # the receiver of the descriptor inherits this mode
+            return connection
+
+
+def _paths(sockets: Sockets) -> tuple[Path, ...]:
+    return tuple(Path(getattr(sockets, stream)) for stream in STREAMS)

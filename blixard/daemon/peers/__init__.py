@@ -1,0 +1,1 @@
+"""Connections to the other nodes, and this node's certificate. Start with `connections`."""

@@ -1,0 +1,1 @@
+"""Connects replication to the tunnel process."""

@@ -1,0 +1,1 @@
+"""Feeds the metrics and the audit log from the replicated state."""

@@ -1,0 +1,1 @@
+"""Builds the control loops for this node's VMs. Start with `loops`."""

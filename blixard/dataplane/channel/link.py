@@ -1,0 +1,197 @@
+"""Sends and receives frames over a connected TCP, TLS or Unix socket.
+
+A frame consists of the header length and the body length (four bytes each, big-endian), the
+header, and the body. A special end frame marks a clean close, because a killed process also
+produces a plain end of stream.
+"""
+
+from __future__ import annotations
+
+import select
+import socket
+import ssl
+import struct
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+
+from blixard.dataplane.channel.ports import MAX_BODY_BYTES, MAX_HEADER_BYTES, LinkBroken, Taken
+from blixard.model.transfer import Carrier
+
+_LENGTHS = struct.Struct(">II")
+_END = _LENGTHS.pack(2**32 - 1, 0)
+_GOODBYE_SECONDS = 5
+"""How long `close` waits for a peer that does not read."""
+_LEAST_BYTES = 256 * 1024
+_RECORD_BYTES = 17 * 1024
+"""An upper bound for the length of a TLS record (RFC 8446, section 5.2)."""
+_TCP_INFO = struct.Struct("=120xQ20xI16xQQ")
+"""From tcp_info (linux/tcp.h): bytes_acked, min_rtt, busy_time, rwnd_limited. Times are in µs."""
+
+
+class SocketLink:
+    """A `Link` over a socket that is already connected and, if necessary, authenticated.
+
+    The link takes ownership of the socket. Detecting a dead peer is left to the socket: for TCP,
+    set ``SO_KEEPALIVE`` and ``TCP_USER_TIMEOUT``.
+    """
+
+    def __init__(self, connected: socket.socket, peer: str, carrier: Carrier) -> None:
+        self.peer = peer
+        self.carrier = carrier
+        connected.setblocking(False)
+        self._socket = connected
+        self._write: Callable[[memoryview], int] = connected.send
+        self._read: Callable[[memoryview], int] = connected.recv_into
+        self._is_tcp = connected.family != socket.AF_UNIX
+        self._expected = 1
+        self._sent = Taken(0, 0.0)
+        self._using = threading.Lock()  # an OpenSSL connection is not thread-safe
+        self._sending = threading.Lock()
+        self._receiving = threading.Lock()
+        self._ending = threading.Lock()
+        self._ended = False
+        self._lengths = memoryview(bytearray(_LENGTHS.size))
+        self._header = memoryview(bytearray(1024))
+        self._body = memoryview(bytearray())
+
+    def send(self, header: bytes, body: bytes | bytearray | memoryview = b"") -> None:
+        """Send one frame; see `Link`. Frames from different threads are never interleaved."""
+        if len(header) > MAX_HEADER_BYTES or len(body) > MAX_BODY_BYTES:
+            raise ValueError(
+                f"a frame has a header of {MAX_HEADER_BYTES} bytes and a body of {MAX_BODY_BYTES} "
+                f"at most, not {len(header)} and {len(body)}"
+            )
+        with self._sending:
+            self._check_open()
+            begun = time.monotonic()
+            corked = self._is_tcp and len(body) > _RECORD_BYTES
+            if corked:
+                self._cork(True)
+            self._send_all(_LENGTHS.pack(len(header), len(body)) + header)
+            if body:
+                self._send_all(body)
+            if corked:
+                self._cork(False)
+            sent = self._sent
+            self._sent = Taken(sent.bytes + len(body), sent.seconds + time.monotonic() - begun)
+
+    def receive(self) -> tuple[bytes, memoryview] | None:
+        """Return the next frame; see `Link`."""
+        with self._receiving:
+            self._check_open()
+            self._receive_all(self._lengths)
+            if self._lengths == _END:
+                return None
+            header_bytes, body_bytes = _LENGTHS.unpack(self._lengths)
+            if header_bytes > MAX_HEADER_BYTES or body_bytes > MAX_BODY_BYTES:
+                raise LinkBroken(f"{self.peer} sent what is no frame")
+            # Most frames are small, so the buffers grow only on demand.
+            if header_bytes > len(self._header):
+                self._header = memoryview(bytearray(header_bytes))
+            if body_bytes > len(self._body):
+                self._body = memoryview(bytearray(body_bytes))
+            self._receive_all(self._header[:header_bytes])
+            self._receive_all(self._body[:body_bytes])
+            return bytes(self._header[:header_bytes]), self._body[:body_bytes]
+
+    def taken(self) -> Taken:
+        """Return send statistics; see `Link`. Without TCP_INFO, use the time spent in `send`."""
+        if self._is_tcp:
+            with suppress(OSError, struct.error):  # the socket is closed, or the kernel is too old
+                info = self._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+                acked, trip, busy, no_room = _TCP_INFO.unpack(info)
+                return Taken(acked, (busy - no_room) / 1e6, trip / 1e6)
+        return self._sent
+
+    def close(self) -> None:
+        """Close the connection after the frames already sent; see `Link`."""
+        with self._ending:
+            if self._ended:
+                return
+            self._ended = True
+        # The end frame cannot be inserted into a frame that another thread is sending.
+        if self._sending.acquire(blocking=False):
+            with suppress(LinkBroken):
+                self._send_all(_END, wait_seconds=_GOODBYE_SECONDS)
+            self._sending.release()
+        with suppress(OSError):  # the peer may have closed the connection
+            # Avoid SSLSocket.shutdown: a receiving thread would get ciphertext afterwards.
+            socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
+        with self._sending, self._receiving:
+            self._socket.close()
+
+    def be_patient(self) -> None:
+        """Wait indefinitely for a peer that is alive but does not read.
+
+        The caller then needs another way to detect a dead peer.
+        """
+        if self._is_tcp:
+            self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 0)
+
+    def _cork(self, on: bool) -> None:
+        """Set TCP_CORK, which batches TLS records instead of sending a packet each (tcp(7))."""
+        with suppress(OSError):  # a closed socket is reported by the next write
+            self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, on)
+
+    def _send_all(
+        self, data: bytes | bytearray | memoryview, wait_seconds: float | None = None
+    ) -> None:
+        left = memoryview(data)
+        while left:
+            try:
+                with self._using:
+                    while left:
+                        left = left[self._write(left) :]
+            except ssl.SSLWantReadError:
+                self._wait(select.POLLIN, wait_seconds)
+            except (BlockingIOError, ssl.SSLWantWriteError):
+                self._wait(select.POLLOUT, wait_seconds)
+            except OSError as error:
+                raise self._broken(error) from error
+
+    def _receive_all(self, buffer: memoryview) -> None:
+        left = buffer
+        while left:
+            try:
+                with self._using:
+                    while left:
+                        if not (count := self._read(left)):
+                            raise self._broken("it ended in the middle")
+                        left = left[count:]
+            except ssl.SSLWantWriteError:
+                self._wait(select.POLLOUT)
+            except (BlockingIOError, ssl.SSLWantReadError):
+                self._expect(len(left))
+                self._wait(select.POLLIN)
+            except OSError as error:
+                raise self._broken(error) from error
+
+    def _expect(self, count: int) -> None:
+        """Avoid wakeups until the bytes that are certain to come have arrived (SO_RCVLOWAT).
+
+        Part of a TLS record may already have been read from the socket, so one record length is
+        subtracted from `count`. See socket(7).
+        """
+        least = max(1, min(count - _RECORD_BYTES, _LEAST_BYTES))
+        if self._is_tcp and least != self._expected:
+            with suppress(OSError):  # a closed socket is reported by the next read
+                self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, least)
+                self._expected = least
+
+    def _wait(self, event: int, seconds: float | None = None) -> None:
+        """Wait until the socket is ready. `close` interrupts the wait by shutting it down."""
+        poll = select.poll()
+        poll.register(self._socket, event)
+        if not poll.poll(None if seconds is None else seconds * 1000):
+            raise self._broken("it reads nothing")
+
+    def _check_open(self) -> None:
+        if self._ended:
+            raise self._broken("")
+
+    def _broken(self, why: object) -> LinkBroken:
+        if self._ended:
+            return LinkBroken(f"the connection with {self.peer} was closed")
+        return LinkBroken(f"the connection with {self.peer} broke: {why}")

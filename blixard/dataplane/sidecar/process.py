@@ -1,0 +1,175 @@
+"""Starts a sidecar and provides the daemon's handle to the process and its control socket."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import socket
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Generic, TypeVar
+
+import msgspec
+import structlog
+
+from blixard.dataplane.sidecar.messages import MESSAGE_BYTES, Message, encode
+
+Heard = TypeVar("Heard")
+
+_log = structlog.get_logger(__name__)
+
+ENDING_SECONDS = 45.0
+"""How long a sidecar may take to exit before it is killed. After a kill, the received part of an
+image has to be hashed again."""
+ABANDON_SECONDS = 1.0
+"""How long to wait for the exit of a sidecar that may hang."""
+
+
+@dataclass(frozen=True)
+class Kind(Generic[Heard]):
+    """Describes a kind of sidecar.
+
+    :param module: the Python module to run. Its argument is the control socket's file descriptor.
+    :param name: the name used in log and error messages.
+    :param heard: decodes the messages that the sidecar sends.
+    :param may_hang: the sidecar uses a mount that can block it in the kernel, where even SIGKILL
+        has no effect. Such a sidecar must need no cleanup: it is abandoned if it does not exit.
+    """
+
+    module: str
+    name: str
+    heard: msgspec.msgpack.Decoder[Heard]
+    may_hang: bool = False
+
+
+class Sidecar(Generic[Heard]):
+    """A running sidecar, created by `start`. The process exits on `let_go` or with the daemon.
+
+    `port` is the port on which the sidecar accepts data channels, or 0 if it accepts none.
+    """
+
+    def __init__(
+        self,
+        kind: Kind[Heard],
+        control: socket.socket,
+        process: asyncio.subprocess.Process,
+        port: int = 0,
+    ) -> None:
+        self.kind = kind
+        self.port = port
+        self._control = control
+        self._process = process
+        self._writing = asyncio.Lock()
+        self.is_let_go = False
+
+    @property
+    def pid(self) -> int:
+        """The process ID."""
+        return self._process.pid
+
+    async def say(self, message: Message, files: Sequence[socket.socket] = ()) -> None:
+        """Send a message. The sidecar receives duplicates of the sockets in `files`.
+
+        :raises ConnectionError: if the sidecar has exited.
+        """
+        data, numbers = [encode(message)], [file.fileno() for file in files]
+        async with self._writing:
+            while True:
+                if self._control.fileno() < 0:
+                    raise BrokenPipeError(errno.EPIPE, f"{self.kind.name} has ended")
+                try:
+                    socket.send_fds(self._control, data, numbers)
+                except BlockingIOError:
+                    await _writable(self._control)
+                else:
+                    return
+
+    async def hear(self) -> Heard | None:
+        """Return the next message, or None if the sidecar has exited.
+
+        A sidecar that sends an invalid message is killed, and None is returned.
+        """
+        try:
+            data = await asyncio.get_running_loop().sock_recv(self._control, MESSAGE_BYTES)
+        except ConnectionError:
+            return None
+        if not data:
+            return None
+        try:
+            return self.kind.heard.decode(data)
+        except msgspec.MsgspecError as error:  # it parses untrusted input, so may be compromised
+            _log.error(f"{self.kind.name} makes no sense: it is killed", why=str(error))
+            with suppress(ProcessLookupError):
+                self._process.kill()
+            return None
+
+    def let_go(self) -> None:
+        """Ask the sidecar to shut down cleanly."""
+        self.is_let_go = True
+        # A process that is stuck never closes its end, so `hear` must not wait for that.
+        with suppress(OSError):  # the sidecar has already exited
+            self._control.shutdown(socket.SHUT_RDWR if self.kind.may_hang else socket.SHUT_WR)
+
+    async def ended(self) -> int | None:
+        """Wait for the sidecar to exit. Return its exit code, or None if it was abandoned."""
+        async with self._writing:  # let a blocked sender fail before the socket is closed
+            self._control.close()
+        try:
+            async with asyncio.timeout(ABANDON_SECONDS if self.kind.may_hang else ENDING_SECONDS):
+                return await self._process.wait()
+        except TimeoutError:
+            with suppress(ProcessLookupError):
+                self._process.kill()
+            if self.kind.may_hang:
+                _log.warning(f"{self.kind.name} has not ended: it is left behind", pid=self.pid)
+                return None
+            return await self._process.wait()
+
+
+async def start(
+    kind: Kind[Heard], begin: Message, listening: socket.socket | None
+) -> Sidecar[Heard]:
+    """Start a sidecar.
+
+    :param begin: the first message to send.
+    :param listening: the socket on which the sidecar accepts data channels. The caller closes its
+        own descriptor.
+    :raises OSError: if the process cannot be started.
+    """
+    daemon_end, sidecar_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    with sidecar_end:
+        daemon_end.setblocking(False)
+        daemon_end.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 2 * MESSAGE_BYTES)
+        try:
+            process = await asyncio.create_subprocess_exec(
+                *(sys.executable, "-P", "-m", kind.module, str(sidecar_end.fileno())),
+                pass_fds=[sidecar_end.fileno()],
+                stdin=asyncio.subprocess.DEVNULL,
+                env=_environment(),
+                cwd="/",
+            )
+            port = 0 if listening is None else listening.getsockname()[1]
+            sidecar = Sidecar(kind, daemon_end, process, port)
+            await sidecar.say(begin, [] if listening is None else [listening])
+        except BaseException:
+            daemon_end.close()
+            raise
+    return sidecar
+
+
+def _environment() -> dict[str, str]:
+    """Return the sidecar's environment: the import path and few malloc arenas (mallopt(3))."""
+    paths = os.pathsep.join(path for path in sys.path if path)
+    return {"PYTHONPATH": paths, "MALLOC_ARENA_MAX": "2", "LANG": "C.UTF-8"}
+
+
+async def _writable(file: socket.socket) -> None:
+    loop, ready = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_writer(file, ready.set)
+    try:
+        await ready.wait()
+    finally:
+        loop.remove_writer(file)

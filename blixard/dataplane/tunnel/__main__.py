@@ -1,0 +1,35 @@
+"""Runs the tunnel process: `python -m blixard.dataplane.tunnel FD`, where FD is the socket to the
+daemon.
+
+The process and all its tunnels end when the daemon exits for any reason.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import sys
+
+from blixard.dataplane.sidecar.confinement import confine
+from blixard.dataplane.sidecar.messages import hear
+from blixard.dataplane.tunnel import messages as m
+from blixard.dataplane.tunnel.worker import Worker
+
+
+def main() -> None:
+    """Serve the daemon until the control socket is closed."""
+    # A service manager or terminal signals all processes, but the daemon controls the shutdown.
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        signal.signal(number, signal.SIG_IGN)
+    control = socket.socket(fileno=int(sys.argv[1]))
+    begin, files = hear(control, m.to_carrier.decode)
+    if isinstance(begin, m.Begin):
+        confine()
+        Worker(control, begin, socket.socket(fileno=files[0])).run()
+    sys.stderr.flush()
+    os._exit(0)  # the kernel closes the remaining connections
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,20 @@
+"""Derives the ticket subjects for the data channels of a tunnel."""
+
+from __future__ import annotations
+
+import hashlib
+
+STREAMS = ("control", "disks", "memory", "files")
+"""The sockets of a migration; see `blixard.hypervisor.contract.migration.Sockets`."""
+OF_COPY = "copy of "
+"""A replication tunnel uses this prefix and the VM's UUID in place of an operation ID."""
+
+
+def of_tunnel(operation: str) -> str:
+    """Return the subject of the heartbeat channel of an operation's tunnel."""
+    return hashlib.sha256(operation.encode()).hexdigest()
+
+
+def of_stream(ticket: bytes, stream: str) -> str:
+    """Return the subject of one stream of the tunnel that was opened with `ticket`."""
+    return hashlib.sha256(ticket + stream.encode()).hexdigest()

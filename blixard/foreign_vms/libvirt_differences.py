@@ -1,0 +1,154 @@
+"""Reports the features of a libvirt domain that the imported VM will lack."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from xml.etree.ElementTree import Element
+
+from blixard.foreign_vms.machine import OLD_TPM, OTHER_CHIPSET, disc_left_out, left_out, words
+from blixard.foreign_vms.text import attribute
+from blixard.foreign_vms.unrecognized import ANYTHING, Vocabulary, settings_left_out
+
+_LEFT_OUT = {
+    "sound": "the sound card",
+    "redirdev": "USB redirection",
+    "hostdev": "a device of the host",
+    "filesystem": "a shared directory of the host",
+    "smartcard": "the smart card reader",
+    "shmem": "memory shared with the host",
+    "memory": "a memory module",
+    "vsock": "the vsock device",
+    "parallel": "the parallel port",
+}
+# Names and addresses that libvirt assigns; the guest's devices get new ones here.
+_ASSIGNED = {"address": ANYTHING, "alias": ANYTHING}
+_PLAIN_DEVICES = {
+    "audio": "id type=none",
+    "channel": "type=unix",
+    "console": "type=pty tty",
+    "controller": "type index model ports",
+    "input": "type=mouse|keyboard|tablet bus",
+    "memballoon": "model",
+    "rng": "model",
+    "serial": "type=pty",
+    "tpm": "model",
+    "video": "",
+}
+"""Devices that a VM has here too, with their recognized attributes."""
+
+# Each entry is imported, is the same in every VM here, or has its own sentence in `differences`.
+_DOMAIN = Vocabulary({
+    "": "type id",
+    **dict.fromkeys(("name", "title", "description", "metadata", "features", "devices"), ""),
+    **dict.fromkeys(("cputune", "numatune", "commandline", "resource"), ANYTHING),
+    "metadata/libosinfo": ANYTHING,
+    "memory": "unit",
+    "currentMemory": "unit",
+    "vcpu": "current placement=static",
+    "os": "firmware=bios|efi",
+    "os/type": "arch machine",
+    "os/boot": "dev=hd|cdrom|fd",
+    "os/bootmenu": "enable=no",
+    "os/firmware": ANYTHING,
+    "os/loader": "readonly type=pflash secure format",
+    "os/nvram": "template templateFormat format type",
+    "os/nvram/source": "file",
+    "os/kernel": "",
+    **dict.fromkeys(("features/acpi", "features/apic", "features/pae"), ""),
+    "features/hyperv": ANYTHING,
+    "features/smm": "state",
+    "features/vmport": "state=off",
+    "clock": "offset=utc|localtime",
+    "clock/timer": "name=rtc|pit|hpet|hypervclock|kvmclock tickpolicy present",
+    "on_poweroff": "=destroy",
+    "on_reboot": "=restart",
+    "on_crash": "=destroy",
+    "pm": "",
+    "pm/suspend-to-mem": "enabled=no",
+    "pm/suspend-to-disk": "enabled=no",
+    **{f"devices/{tag}": ANYTHING for tag in (*_LEFT_OUT, "disk", "interface", "emulator")},
+    **{f"devices/{tag}": rules for tag, rules in _PLAIN_DEVICES.items()},
+    **{f"devices/{tag}/{child}": ANYTHING for tag in _PLAIN_DEVICES for child in _ASSIGNED},
+    **{f"devices/{tag}/source": ANYTHING for tag in ("channel", "console", "serial")},
+    **{f"devices/{tag}/target": ANYTHING for tag in ("console", "controller", "serial")},
+    "devices/channel/target": "type=virtio name=org.qemu.guest_agent.0 state",
+    "devices/controller/master": ANYTHING,
+    "devices/controller/model": ANYTHING,
+    "devices/graphics": "type port autoport listen",
+    "devices/graphics/listen": ANYTHING,
+    "devices/rng/backend": "model=random|builtin",
+    "devices/tpm/backend": "type=emulator version",
+    "devices/video/model": "type=vga|none vram heads=1 primary",
+})  # fmt: skip
+_DISK = Vocabulary({
+    "": "type device=disk",
+    **_ASSIGNED,
+    "backingStore": ANYTHING,
+    "boot": "order",
+    "driver": "name type",
+    "readonly": "",
+    "source": "file dev pool volume name index",
+    "target": "dev bus",
+})  # fmt: skip
+_INTERFACE = Vocabulary({
+    "": "type",
+    **_ASSIGNED,
+    "filterref": ANYTHING,
+    "link": "state=up|down",
+    "mac": "address",
+    "model": "type",
+    "source": "network bridge dev portid",
+    "target": "dev",
+    "vlan": ANYTHING,
+})  # fmt: skip
+
+
+def is_drive(disk: Element) -> bool:
+    """Return whether a <disk> is a CD-ROM or floppy drive."""
+    return disk.get("device") in {"cdrom", "floppy"}
+
+
+def source_of(disk: Element) -> str:
+    """Return the file, device or volume of a <disk> or <backingStore>; '' if it has none."""
+    named = (attribute(disk, "source", name) for name in ("file", "dev", "volume", "name"))
+    return next(filter(None, named), "")
+
+
+def differences(
+    root: Element, disks: Sequence[Element], interfaces: Sequence[Element]
+) -> Iterator[str]:
+    """Yield one sentence per difference; `disks` and `interfaces` are in the VM's order."""
+    if root.get("id", "-1") != "-1":
+        yield (
+            "the domain was running when its XML was written: shut it down first, because a copy "
+            "of a disk that is in use is inconsistent"
+        )
+    if "q35" not in attribute(root, "os/type", "machine"):
+        yield OTHER_CHIPSET
+    if attribute(root, "devices/tpm/backend", "version") == "1.2":
+        yield OLD_TPM
+    if root.find("os/kernel") is not None:
+        yield f"{left_out('the kernel that the host gave it')}: its disk needs a boot loader"
+    if root.find("cputune") is not None or root.find("numatune") is not None:
+        yield left_out("the tuning of CPUs and NUMA")
+    if root.find("commandline") is not None:
+        yield left_out("what was added to QEMU's command line")
+    if len(root.findall("devices/serial")) > 1:
+        yield "serial ports after the first do not come along"
+    yield from _devices(root)
+    for disk in disks:
+        owner = f"disk {attribute(disk, 'target', 'dev')}"
+        yield from settings_left_out(_DISK.unrecognized(disk), owner)
+    for place, interface in enumerate(interfaces, 1):
+        yield from settings_left_out(_INTERFACE.unrecognized(interface), f"card {place}")
+    yield from settings_left_out(_DOMAIN.unrecognized(root))
+
+
+def _devices(root: Element) -> Iterator[str]:
+    for device in root.iterfind("devices/*"):
+        if device.tag in _LEFT_OUT:
+            yield left_out(_LEFT_OUT[device.tag])
+        elif device.tag == "disk" and is_drive(device) and source_of(device):
+            yield disc_left_out(source_of(device))
+        elif device.tag == "graphics" and device.get("type") != "vnc":
+            yield f"the screen is VNC, not {words(device.get('type', ''))}: blixard vm display"

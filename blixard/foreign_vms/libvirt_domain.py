@@ -1,0 +1,212 @@
+"""Reads libvirt domain XML, such as virt-manager creates.
+
+Source: https://libvirt.org/formatdomain.html
+"""
+
+from __future__ import annotations
+
+import re
+from xml.etree.ElementTree import Element
+
+from blixard.foreign_vms.libvirt_differences import differences, is_drive, source_of
+from blixard.foreign_vms.machine import (
+    Card,
+    Machine,
+    Part,
+    capped,
+    check_counts,
+    number,
+    unreadable,
+    words,
+)
+from blixard.foreign_vms.text import attribute
+from blixard.model.hardware import GuestClock, GuestOs
+from blixard.model.vm import Firmware
+
+TPM_STATE = "tpm2-00.permall"
+"""The name of the TPM state file, which libvirt keeps in its own directories."""
+
+_BYTES: dict[str, int] = {"b": 1, "bytes": 1} | {
+    f"{letter}{ending}": base**power
+    for power, letter in enumerate("kmgt", 1)
+    for ending, base in (("", 1024), ("ib", 1024), ("b", 1000))
+}
+_SYSTEMS = (
+    ("microsoft.com/win/11", GuestOs.WINDOWS_11),
+    ("microsoft.com/win/10", GuestOs.WINDOWS_10),
+    ("microsoft.com/win/2k", GuestOs.WINDOWS_SERVER),
+)
+_LAST = 9999
+"""Sorts after every boot order."""
+
+
+def platform_problem(root: Element) -> str:
+    """Return why the domain's hypervisor or architecture is unsupported; '' if supported."""
+    system = root.find("os/type")
+    architecture = "" if system is None else system.get("arch", "x86_64")
+    if root.get("type") not in {"kvm", "qemu"} or architecture != "x86_64":
+        kind = words(root.get("type", ""))
+        return f"it is no x86-64 machine of QEMU ({kind}, {words(architecture)})"
+    return ""
+
+
+def hard_disks(root: Element) -> list[Element]:
+    """Return the disks other than CD-ROM and floppy drives, the boot disk first.
+
+    Disks without a boot order are sorted as libvirt sorts them: buses in the order of their first
+    disk, and on each bus by target name (vda, vdb, ..., vdaa).
+    """
+    disks = _listed_disks(root)
+    buses = {bus: rank for rank, bus in enumerate(dict.fromkeys(map(_bus, disks)))}
+
+    def rank(disk: Element) -> tuple[int, int, int, str]:
+        name = attribute(disk, "target", "dev")
+        return _boot_order(disk), buses[_bus(disk)], len(name), name
+
+    return sorted(disks, key=rank)
+
+
+def read(root: Element) -> Machine:
+    """Read a <domain> element. :raises BlixardError: INVALID_ARGUMENT."""
+    if problem := platform_problem(root):
+        raise unreadable(problem)
+    listed, interfaces = _listed_disks(root), root.findall("devices/interface")
+    check_counts(len(listed), len(interfaces))
+    listed.sort(key=_boot_order)
+    disks = hard_disks(root)
+    if all(map(_pci_address, interfaces)):
+        interfaces.sort(key=_pci_address)
+    most_vcpus, most_mib = number(root.findtext("vcpu", "1"), "<vcpu>"), memory_mib(root)
+    vcpus = number(attribute(root, "vcpu", "current", str(most_vcpus)), "<vcpu current>")
+    mib = _mib(root, "currentMemory") if root.find("currentMemory") is not None else 0
+    uefi = attribute(root, "os", "firmware") == "efi"
+    uefi |= attribute(root, "os/loader", "type") == "pflash"
+    emulated = root.find("devices/tpm/backend[@type='emulator']") is not None
+    return Machine(
+        name=root.findtext("name", "").strip(),
+        description=": ".join(filter(None, map(root.findtext, ("title", "description")))),
+        vcpus=min(vcpus, most_vcpus),
+        memory_mib=min(mib or most_mib, most_mib),
+        max_vcpus=most_vcpus if vcpus < most_vcpus else 0,
+        max_memory_mib=most_mib if 0 < mib < most_mib else 0,
+        os=_os(attribute(root, "metadata/libosinfo/os", "id")),
+        firmware=Firmware.UEFI if uefi else Firmware.BIOS,
+        secure_boot=uefi and _secure_boot(root),
+        tpm=_has_tpm(root),
+        hyperv=root.find("features/hyperv") is not None,
+        clock=_clock(root),
+        screen=root.find("devices/graphics") is not None,
+        disks=tuple(_disk(root, disk, listed.index(disk)) for disk in disks),
+        cards=tuple(map(_card, interfaces)),
+        variables=_variables(root) if uefi else None,
+        tpm_state=Part("tpm", TPM_STATE, "raw") if emulated else None,
+        differences=capped(differences(root, disks, interfaces)),
+    )
+
+
+def memory_mib(root: Element) -> int:
+    """Return the domain's maximum memory in MiB."""
+    return _mib(root, "memory")
+
+
+def _mib(root: Element, tag: str) -> int:
+    unit = attribute(root, tag, "unit", "KiB")
+    if unit.lower() not in _BYTES:
+        raise unreadable(f"<{tag}> has the unit '{words(unit)}': write KiB, MiB or GiB")
+    return number(root.findtext(tag, ""), f"<{tag}>") * _BYTES[unit.lower()] >> 20
+
+
+def _listed_disks(root: Element) -> list[Element]:
+    return [disk for disk in root.iterfind("devices/disk") if not is_drive(disk)]
+
+
+def _boot_order(disk: Element) -> int:
+    return number(attribute(disk, "boot", "order", str(_LAST)), "<boot>")
+
+
+def _bus(disk: Element) -> str:
+    prefix = attribute(disk, "target", "dev")[:2]
+    return attribute(disk, "target", "bus", {"vd": "virtio", "hd": "ide"}.get(prefix, "scsi"))
+
+
+def _pci_address(device: Element) -> tuple[int, ...]:
+    """Return domain, bus, slot and function; empty if the device has no valid PCI address."""
+    address = device.find("address[@type='pci']")
+    if address is None:
+        return ()
+    fields = [address.get(name, "0").lower() for name in ("domain", "bus", "slot", "function")]
+    if not all(re.fullmatch(r"0x[0-9a-f]{1,8}|[0-9]{1,8}", field) for field in fields):
+        return ()
+    return tuple(int(field, 16 if field.startswith("0x") else 10) for field in fields)
+
+
+def _has_tpm(root: Element) -> bool:
+    paths = ("devices/tpm", "commandline/arg[@value='-tpmdev']")
+    return any(root.find(path) is not None for path in paths)
+
+
+def _os(identifier: str) -> GuestOs:
+    if identifier and "microsoft.com" not in identifier and "bsd" not in identifier:
+        return GuestOs.LINUX
+    return next((kind for sign, kind in _SYSTEMS if sign in identifier), GuestOs.OTHER)
+
+
+def _secure_boot(root: Element) -> bool:
+    if attribute(root, "os/firmware/feature[@name='enrolled-keys']", "enabled") == "no":
+        return False  # without enrolled keys the firmware enforces nothing
+    if attribute(root, "os/firmware/feature[@name='secure-boot']", "enabled") == "yes":
+        return True
+    return attribute(root, "os/loader", "secure") == "yes"
+
+
+def _clock(root: Element) -> GuestClock:
+    values = {attribute(root, "clock", name) for name in ("offset", "basis")}
+    return GuestClock.LOCAL if values & {"localtime", "timezone"} else GuestClock.UTC
+
+
+def _variables(root: Element) -> Part | None:
+    file = root.findtext("os/nvram", "").strip() or attribute(root, "os/nvram/source", "file")
+    return Part("nvram", file, attribute(root, "os/nvram", "format", "raw")) if file else None
+
+
+def _disk(root: Element, disk: Element, position: int) -> Part:
+    label, bus = words(attribute(disk, "target", "dev")), _bus(disk)
+    backing = disk.find("backingStore")
+    if bus == "scsi":
+        index = attribute(disk, "address", "controller", "0")
+        controllers = root.iterfind("devices/controller[@type='scsi']")
+        model = next(
+            (
+                controller.get("model")
+                for controller in controllers
+                if controller.get("index") == index
+            ),
+            None,
+        )
+        bus = "scsi" if (model or "").startswith("virtio") else model or "lsilogic"
+    return Part(
+        label=label,
+        file=source_of(disk),
+        format=attribute(disk, "driver", "type", "raw"),
+        bus=words(bus),
+        read_only=disk.find("readonly") is not None,
+        position=position,
+        backing_file="" if backing is None else words(source_of(backing)),
+    )
+
+
+def _card(interface: Element) -> Card:
+    kind = interface.get("type", "")
+    source = attribute(interface, "source", kind) or attribute(interface, "source", "dev")
+    model = attribute(interface, "model", "type", "rtl8139")
+    network = [] if kind == "user" else [f"{kind} {source}"]
+    if vlans := [tag.get("id", "") for tag in interface.iterfind("vlan/tag")]:
+        network.append(f"VLAN {' '.join(vlans)}")
+    if name := attribute(interface, "filterref", "filter"):
+        network.append(f"behind the filter {name}")
+    return Card(
+        mac=attribute(interface, "mac", "address"),
+        model="virtio" if model.startswith("virtio") else words(model),
+        network=", ".join(map(words, network)),
+        connected=attribute(interface, "link", "state") != "down",
+    )

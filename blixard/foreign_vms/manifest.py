@@ -1,0 +1,114 @@
+"""Reads the manifest of an OVF package (the .mf file) and verifies its checksums."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Iterable
+
+from blixard.foreign_vms.machine import base_name, unreadable, words
+from blixard.foreign_vms.text import decoded
+from blixard.model.errors import invalid
+
+COMMON_ALGORITHMS = ("sha1", "sha256", "sha512")
+"""The algorithms that OVF tools use. A file that precedes its manifest is hashed with all."""
+
+BYTES_MAX = 4 << 20
+
+_LINES_MAX = 10_000
+_BY_LENGTH = {40: "sha1", 64: "sha256", 128: "sha512"}
+# The line format of OVF and OpenSSL; OpenSSL 3 writes SHA2-256 for SHA256.
+_TAGGED = re.compile(
+    r"(?P<kind>MD5|SHA-?1|SHA(?:2?-)?(?:224|256|384|512))\s*\((?P<name>.+)\)\s*=\s*"
+    r"(?P<hex>[0-9a-f]{1,128})",
+    re.IGNORECASE | re.ASCII,
+)
+_SHA256SUM = re.compile(r"(?P<hex>[0-9a-f]{40,128})[ \t]+\*?(?P<name>\S.*)", re.IGNORECASE)
+
+
+class Digests:
+    """The hashes of one file, computed while it is read."""
+
+    def __init__(self, algorithms: Iterable[str]) -> None:
+        self._hashes = {name: hashlib.new(name, usedforsecurity=False) for name in algorithms}
+
+    def __bool__(self) -> bool:
+        return bool(self._hashes)
+
+    def update(self, data: bytes) -> None:
+        """Hash the file's next bytes."""
+        for digest in self._hashes.values():
+            digest.update(data)
+
+    def get(self, algorithm: str) -> str:
+        """Return the hash in hexadecimal; '' if it was not computed."""
+        return self._hashes[algorithm].hexdigest() if algorithm in self._hashes else ""
+
+
+class Manifest:
+    """Checksums by file name. Directories in names are ignored, as they are for the files."""
+
+    def __init__(self) -> None:
+        self._sums: dict[str, set[tuple[str, str]]] = {}
+        self._lines = 0
+        self.present = False
+
+    def add(self, data: bytes) -> None:
+        """Read a manifest file. :raises BlixardError: INVALID_ARGUMENT."""
+        if len(data) > BYTES_MAX:
+            raise unreadable(f"its .mf file has more than {BYTES_MAX} bytes")
+        self.present = True
+        for place, written in enumerate(decoded(data).splitlines(), 1):
+            line = written.strip()
+            if not line or line.startswith("#"):
+                continue
+            self._lines += 1
+            if self._lines > _LINES_MAX:
+                raise unreadable(f"its .mf file has more than {_LINES_MAX} lines")
+            if found := _TAGGED.fullmatch(line):
+                algorithm = re.sub(r"2?-", "", found["kind"].lower())
+            elif (found := _SHA256SUM.fullmatch(line)) and len(found["hex"]) in _BY_LENGTH:
+                algorithm = _BY_LENGTH[len(found["hex"])]
+            else:
+                raise unreadable(f"line {place} of its .mf file is not as in SHA256(FILE)= SUM")
+            name = base_name(found["name"].strip())
+            self._sums.setdefault(name, set()).add((algorithm, found["hex"].lower()))
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The files that have a checksum."""
+        return tuple(self._sums)
+
+    def names_of_description(self, name: str) -> tuple[str, ...]:
+        """Return the names under which the OVF is listed; users often rename the file."""
+        listed = [known for known in self._sums if known.lower().endswith(".ovf")]
+        return tuple(listed) if len(listed) == 1 else (name,)
+
+    def algorithms(self, names: Iterable[str]) -> set[str]:
+        """Return the checksum algorithms listed for a file that has these names."""
+        return {algorithm for algorithm, _ in self._of(names)}
+
+    def verify(self, names: Iterable[str], digests: Digests, file: str) -> None:
+        """Compare a file's hashes with all its checksums.
+
+        :param file: what to call the file in the error.
+        :raises BlixardError: INVALID_ARGUMENT.
+        """
+        for algorithm, expected in self._of(names):
+            found = digests.get(algorithm)
+            if not found:
+                raise invalid(
+                    "",
+                    f"{words(file)}: its {algorithm.upper()} cannot be verified: put the .mf file "
+                    "directly after the .ovf file in the archive",
+                )
+            if found != expected:
+                raise invalid(
+                    "",
+                    f"{words(file)}: it is damaged: its {algorithm.upper()} is not the one in the "
+                    ".mf file. Get the file again; if you edited it, remove its line from the .mf "
+                    "file",
+                )
+
+    def _of(self, names: Iterable[str]) -> list[tuple[str, str]]:
+        return sorted({entry for name in names for entry in self._sums.get(name, ())})

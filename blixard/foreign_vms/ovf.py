@@ -1,0 +1,225 @@
+"""Reads a VM in the Open Virtualization Format, as VMware and VirtualBox export it."""
+
+from __future__ import annotations
+
+import re
+from itertools import chain
+from urllib.parse import unquote
+from xml.etree.ElementTree import Element
+
+from blixard.foreign_vms.machine import Card, Machine, Part, capped, check_counts, unreadable, words
+from blixard.foreign_vms.ovf_differences import differences
+from blixard.foreign_vms.ovf_envelope import (
+    CARD,
+    CPU,
+    IDE,
+    MEMORY,
+    Envelope,
+    is_tpm,
+    is_version_0_9,
+    resource_id,
+    resource_type,
+)
+from blixard.foreign_vms.text import attribute, text_at
+from blixard.foreign_vms.virtualbox import VirtualBoxSettings
+from blixard.model.errors import BlixardError, invalid
+from blixard.model.hardware import GuestClock, GuestOs
+from blixard.model.vm import Firmware
+
+_POWER = re.compile(r"bytes?(?:\*(2|10)\^(\d{1,2}))?")
+_UNITS = {"kilobytes": 1 << 10, "megabytes": 1 << 20, "gigabytes": 1 << 30}
+_UNITS |= {"kb": 1 << 10, "mb": 1 << 20, "gb": 1 << 30}
+_SYSTEMS = (
+    (r"srv|server|windows ?20\d\d", GuestOs.WINDOWS_SERVER),
+    (r"windows ?11", GuestOs.WINDOWS_11),
+    (r"windows ?(9_|9g|10)", GuestOs.WINDOWS_10),  # VMware calls it 9
+)
+_LINUX = re.compile(r"linux|ubuntu|debian|rhel|red ?hat|centos|sles|suse|fedora|photon")
+_NO_ADDRESS = 1 << 32
+"""Sorts after every address."""
+
+
+def read(root: Element) -> Machine:
+    """Read an <Envelope> element. :raises BlixardError: INVALID_ARGUMENT."""
+    old = is_version_0_9(root)
+    try:
+        return _machine(Envelope(root))
+    except BlixardError as error:
+        if not old:
+            raise
+        remedy = "the file is OVF 0.9: export the machine again as OVF 1.0 or later"
+        raise invalid(error.field, f"{error.message} ({remedy})") from error
+
+
+def _machine(envelope: Envelope) -> Machine:
+    system, config = envelope.system, envelope.config
+    disk_items, card_items = envelope.disk_items(), envelope.of_type(CARD)
+    check_counts(len(disk_items), len(card_items))
+    virtualbox = VirtualBoxSettings(system)
+    named = f"{_system_name(system)} {virtualbox.os_type.lower()}"
+    windows = re.search(r"\bwin", named) is not None
+    uefi = config.get("firmware") == "efi" or virtualbox.uefi
+    secure = {config.get("bootoptions.efisecurebootenabled"), config.get("uefi.secureboot.enabled")}
+    tpm = any(map(is_tpm, envelope.items)) or config.get("vtpm.present") == "true"
+    cpu, memory = _only(envelope, CPU, "CPUs"), _only(envelope, MEMORY, "memory")
+    unit = _bytes(text_at(memory, "AllocationUnits") or "MB")
+    disks, guessed = _disks(envelope, disk_items)
+    card_items.sort(key=lambda item: _address(item, "AddressOnParent"))
+    return Machine(
+        is_ovf=True,
+        name=text_at(system, "Name") or system.get("id", ""),
+        description=text_at(system, "AnnotationSection/Annotation"),
+        vcpus=envelope.quantity(text_at(cpu, "VirtualQuantity"), "the number of CPUs"),
+        memory_mib=envelope.quantity(text_at(memory, "VirtualQuantity"), "the memory") * unit >> 20,
+        os=_os(named, windows=windows),
+        firmware=Firmware.UEFI if uefi else Firmware.BIOS,
+        secure_boot=uefi and "true" in secure,
+        tpm=tpm or virtualbox.has_tpm,
+        hyperv=windows,
+        clock=virtualbox.clock(GuestClock.LOCAL if windows else GuestClock.UTC),
+        screen=True,
+        disks=disks,
+        root_disk_guessed=guessed,
+        cards=virtualbox.completed([_card(item) for item in card_items]),
+        differences=capped(chain(differences(envelope), virtualbox.differences())),
+    )
+
+
+def _only(envelope: Envelope, kind: str, what: str) -> Element:
+    """Return the last item of a type: a deployment option's item overrides the general item."""
+    found = envelope.of_type(kind)
+    if not found:
+        raise unreadable(f"its VirtualHardwareSection has no Item for the {what}")
+    return found[-1]
+
+
+def _bytes(unit: str) -> int:
+    plain = "".join(unit.lower().split())
+    if power := _POWER.fullmatch(plain):
+        return int(int(power[1] or 1) ** int(power[2] or 0))
+    if plain not in _UNITS:
+        raise unreadable(f"the unit '{words(unit)}' is unknown: write it as byte * 2^20")
+    return _UNITS[plain]
+
+
+def _system_name(system: Element) -> str:
+    texts = (
+        text_at(system, f"OperatingSystemSection/{name}") for name in ("OSType", "Description")
+    )
+    return " ".join((attribute(system, "OperatingSystemSection", "osType"), *texts)).lower()
+
+
+def _os(named: str, *, windows: bool) -> GuestOs:
+    if not windows:
+        return GuestOs.LINUX if _LINUX.search(named) else GuestOs.OTHER
+    return next((kind for sign, kind in _SYSTEMS if re.search(sign, named)), GuestOs.OTHER)
+
+
+def _address(item: Element | None, *tags: str) -> int:
+    """Return the number in the first of these fields that holds one, or `_NO_ADDRESS`."""
+    for tag in tags:
+        text = "" if item is None else text_at(item, tag)
+        if re.fullmatch(r"[0-9]{1,9}", text):
+            return int(text)
+    return _NO_ADDRESS
+
+
+def _disks(envelope: Envelope, items: list[Element]) -> tuple[tuple[Part, ...], bool]:
+    """Return the disks with the boot disk first, and whether the boot disk is a guess.
+
+    The order is by controller type, controller number and address on the controller. OVF does not
+    rank controller types, so they keep the order of their first disks.
+    """
+    by_id = {text_at(item, "InstanceID"): item for item in envelope.items}
+    by_id.pop("", None)
+    controllers = {item: by_id.get(text_at(item, "Parent")) for item in items}
+    types = list(dict.fromkeys(map(_controller_type, controllers.values())))
+    boot_id = attribute(envelope.system, "BootOrderSection[@type='disk']", "instanceId")
+    boot_address = envelope.config.get("bios.hddorder", "").partition(",")[0].strip()
+
+    def location(item: Element) -> tuple[str, int, int]:
+        controller = controllers[item]
+        number = _address(controller, "Address", "BusNumber")
+        return _controller_type(controller), number, _address(item, "AddressOnParent")
+
+    def boots(item: Element) -> bool:
+        if boot_id:
+            return text_at(item, "InstanceID") == boot_id
+        return "{}{}:{}".format(*location(item)) == boot_address
+
+    def rank(item: Element) -> tuple[bool, int, int, int, int]:
+        kind, number, address = location(item)
+        instance = _address(controllers[item], "InstanceID")
+        return not boots(item), types.index(kind), number, instance, address
+
+    listed = sorted(items, key=lambda item: text_at(item, "InstanceID") != boot_id)
+    disks = tuple(
+        _disk(envelope, item, _bus(controllers[item]), listed.index(item))
+        for item in sorted(items, key=rank)
+    )
+    return disks, len(types) > 1 and not any(map(boots, items))
+
+
+def _disk(envelope: Envelope, item: Element, bus: str, position: int) -> Part:
+    label = words(resource_id(item))
+    disk = envelope.disks.get(resource_id(item))
+    if disk is None:
+        raise unreadable(f"its DiskSection has no disk '{label}', which the machine has")
+    capacity = envelope.quantity(disk.get("capacity", ""), f"the capacity of disk {label}")
+    file = _file(envelope, disk, label)
+    href = "" if file is None else file.attrib["href"]
+    compressed = file is not None and file.get("compression", "identity") != "identity"
+    raw = re.search(r"\braw$", disk.get("format", ""), re.IGNORECASE) and not compressed
+    return Part(
+        label=label,
+        file=unquote(href),
+        format="raw" if raw else "",
+        size_bytes=capacity * _bytes(disk.get("capacityAllocationUnits", "byte")),
+        bus=bus,
+        position=position,
+        href=href,
+    )
+
+
+def _file(envelope: Envelope, disk: Element, label: str) -> Element | None:
+    """Return a disk's <File> element, or None for a disk that starts empty."""
+    if disk.get("parentRef"):
+        raise unreadable(f"disk {label} holds only changes: export the machine without snapshots")
+    if not disk.get("fileRef", "").strip():
+        return None
+    file = envelope.files.get(disk.attrib["fileRef"])
+    if file is None or not file.get("href"):
+        raise unreadable(f"its References have no file for disk {label}")
+    if "chunkSize" in file.attrib:
+        raise unreadable(f"disk {label} is cut into chunks: export it without --chunkSize")
+    return file
+
+
+def _controller_type(controller: Element | None) -> str:
+    """Return ide, scsi, sata or nvme, as in VMware's device names."""
+    bus = _bus(controller)
+    return bus if bus in {"ide", "sata", "nvme"} else "scsi"
+
+
+def _bus(controller: Element | None) -> str:
+    if controller is None or resource_type(controller) == IDE:
+        return "ide"
+    kind = text_at(controller, "ResourceSubType").lower()
+    for sign, bus in (("ahci", "sata"), ("nvme", "nvme"), ("virtio", "scsi")):
+        if sign in kind:
+            return bus
+    return "pvscsi" if kind == "virtualscsi" else words(kind) or "lsilogic"
+
+
+def _card(item: Element) -> Card:
+    model = text_at(item, "ResourceSubType").lower() or "e1000"
+    at_power_on = (
+        text_at(item, "AutomaticAllocation"),
+        attribute(item, "Config[@key='connectable.startConnected']", "value"),
+    )
+    return Card(
+        mac=text_at(item, "Address"),
+        model="virtio" if model.startswith("virtio") else words(model),
+        network=words(f"network {text_at(item, 'Connection')}"),
+        connected=not any(value.lower() in {"false", "0"} for value in at_power_on),
+    )

@@ -1,0 +1,144 @@
+"""Reports the features of an OVF description that the imported VM will lack."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from xml.etree.ElementTree import Element
+
+from blixard.foreign_vms.machine import disc_left_out, left_out, words
+from blixard.foreign_vms.ovf_envelope import (
+    CARD,
+    CPU,
+    DRIVES,
+    IDE,
+    ITEMS,
+    MEMORY,
+    SCSI,
+    STORAGE,
+    Envelope,
+    is_tpm,
+    resource_id,
+    resource_type,
+)
+from blixard.foreign_vms.text import text_at
+from blixard.foreign_vms.unrecognized import ANYTHING, Vocabulary, settings_left_out
+
+_VIDEO = "24"
+_IMPORTED = frozenset({CPU, MEMORY, IDE, SCSI, STORAGE, CARD, _VIDEO})
+_DEVICE_NAMES = {
+    "21": "the serial port",
+    "22": "the parallel port",
+    "23": "the USB controller",
+    "35": "the sound card",
+}
+_READ_CONFIG = frozenset({
+    "firmware", "bootoptions.efisecurebootenabled", "uefi.secureboot.enabled", "vtpm.present",
+    "bios.hddorder",
+})  # fmt: skip
+_READ_ITEM_CONFIG = frozenset({"slotinfo.pcislotnumber", "connectable.startconnected"})
+
+# Each entry is imported, is only text for people, or has its own sentence in `differences`.
+_TEXT_SECTIONS = ("Info", "Name", "AnnotationSection", "EulaSection", "ProductSection")
+_ENVELOPE = Vocabulary({
+    "": "version lang schemaLocation buildId",
+    **dict.fromkeys(
+        ("References", "DiskSection", "NetworkSection", "DeploymentOptionSection", "Strings"),
+        ANYTHING,
+    ),
+    **dict.fromkeys((*_TEXT_SECTIONS, "VirtualSystem"), ANYTHING),
+    "VirtualSystemCollection": "id",
+    **{f"VirtualSystemCollection/{tag}": ANYTHING for tag in (*_TEXT_SECTIONS, "VirtualSystem")},
+})  # fmt: skip
+_SYSTEM = Vocabulary({
+    "": "id",
+    **dict.fromkeys((*_TEXT_SECTIONS, "OperatingSystemSection", "Machine"), ANYTHING),
+    "BootOrderSection": "instanceId type=disk|cdrom|floppy required",
+    "BootOrderSection/Info": ANYTHING,
+    "VirtualHardwareSection": "id required transport",
+    **{
+        f"VirtualHardwareSection/{tag}": ANYTHING
+        for tag in (*ITEMS, "Info", "System", "Config", "ExtraConfig")
+    },
+})  # fmt: skip
+_ITEM = Vocabulary({
+    "": "required configuration bound",
+    **dict.fromkeys(
+        (
+            "Address", "AddressOnParent", "AllocationUnits", "AutomaticAllocation", "BusNumber",
+            "Caption", "Config", "Connection", "Description", "ElementName", "HostResource",
+            "InstanceID", "Parent", "ResourceSubType", "ResourceType", "VirtualQuantity",
+            "VirtualQuantityUnits",
+        ),
+        ANYTHING,
+    ),
+    "Limit": "=-1",
+    "Reservation": "=0",
+})  # fmt: skip
+
+
+def differences(envelope: Envelope) -> Iterator[str]:
+    """Yield one sentence per difference."""
+    system = envelope.system
+    if envelope.of_type(CARD):
+        yield "network cards have other places, so that Linux may name them anew: enp1s0, enp2s0"
+    if keys := [entry.get("key", "") for entry in envelope.root.iter("Property")]:
+        yield f"the guest is told no OVF properties ({words(', '.join(keys))}): give it user_data"
+    if len(envelope.root.findall("DeploymentOptionSection/Configuration")) > 1:
+        yield f"the VM has the appliance's default size, {words(envelope.deployment_option)}"
+    if len(system.findall("VirtualHardwareSection")) > 1:
+        yield "only the first VirtualHardwareSection is read"
+    if any(item.get("bound", "normal") != "normal" for item in envelope.hardware):
+        yield "the allowed ranges of resources (ovf:bound) do not come along"
+    disks = set(envelope.disk_items())
+    imported = []
+    for item in envelope.items:
+        if item in disks or resource_type(item) in _IMPORTED:
+            imported.append(item)
+        elif not is_tpm(item):
+            yield from _device_left_out(envelope, item)
+    yield from _unused_files(envelope, {resource_id(item) for item in disks})
+    config = list(_config_keys(envelope.hardware, _READ_CONFIG))
+    if envelope.config.get("firmware", "bios") not in {"bios", "efi"}:
+        config.append("firmware")
+    yield from settings_left_out(
+        (*_ENVELOPE.unrecognized(envelope.root), *_SYSTEM.unrecognized(system), *config)
+    )
+    for item in imported:
+        names = (*_ITEM.unrecognized(item), *_config_keys(list(item), _READ_ITEM_CONFIG))
+        yield from settings_left_out(names, _name(item))
+
+
+def _device_left_out(envelope: Envelope, item: Element) -> Iterator[str]:
+    kind = resource_type(item)
+    if kind not in DRIVES:
+        subtype = text_at(item, "ResourceSubType")
+        described = f"the device {_name(item)}" + (f" ({subtype})" if subtype else "")
+        yield left_out(_DEVICE_NAMES.get(kind, described))
+    elif (file := envelope.files.get(resource_id(item))) is not None:
+        yield disc_left_out(words(file.get("href", "")))
+    elif resource_id(item):
+        yield disc_left_out(resource_id(item))
+
+
+def _unused_files(envelope: Envelope, attached: set[str]) -> Iterator[str]:
+    used = {resource_id(item) for item in envelope.items}
+    used |= {disk.get("fileRef", "") for disk in envelope.disks.values()}
+    for name in envelope.disks:
+        if name not in attached:
+            yield left_out(f"disk {name}, which is not attached,")
+    for name, file in envelope.files.items():
+        if name not in used:
+            yield left_out(f"the file {file.get('href', '')}")
+
+
+def _config_keys(entries: list[Element], read: frozenset[str]) -> Iterator[str]:
+    for entry in entries:
+        key = entry.get("key", "")
+        if entry.tag in {"Config", "ExtraConfig"} and key.lower() not in read:
+            yield key
+
+
+def _name(item: Element) -> str:
+    names = (text_at(item, tag) for tag in ("ElementName", "Caption", "Description"))
+    unnamed = f"item {text_at(item, 'InstanceID')} of type {text_at(item, 'ResourceType')}"
+    return words(next(filter(None, names), unnamed))

@@ -1,0 +1,75 @@
+"""Detects the format of a VM description and reads it. This is the package's entry point."""
+
+from __future__ import annotations
+
+import re
+
+from msgspec.structs import replace
+
+from blixard.foreign_vms import libvirt_domain, ovf, proxmox
+from blixard.foreign_vms.machine import Machine, base_name, unreadable, words
+from blixard.foreign_vms.text import decoded, tree
+from blixard.model.errors import invalid
+
+SUFFIXES = (".ovf", ".conf", ".xml")
+"""The file name suffixes of descriptions."""
+DESCRIPTION_MAX = 4 << 20
+"""Size limit. An OVF with a licence in several languages has a few hundred KiB."""
+BARE_DISK_REMEDY = (
+    "import the .ovf or .ova that belongs to the disk, or import the disk with blixard image "
+    "import and create a VM from that image with blixard vm create"
+)
+
+_PATH_MAX = 4096
+_VMX = re.compile(r"^virtualHW\.version\s*=", re.MULTILINE | re.IGNORECASE)
+
+
+def read(data: bytes, root_disk: str = "") -> Machine:
+    """Read an OVF, a Proxmox configuration or libvirt domain XML, detected by content.
+
+    :param root_disk: the label or file name of the disk to boot from, instead of the reader's
+        choice.
+    :raises BlixardError: INVALID_ARGUMENT, with the problem and its location.
+    """
+    if len(data) > DESCRIPTION_MAX:
+        raise unreadable(f"it has more than {DESCRIPTION_MAX} bytes")
+    machine = _of_any_kind(decoded(data))
+    if not machine.disks:
+        raise unreadable("it names no disk: make the VM with blixard vm create")
+    for part in machine.parts:
+        if max(len(part.file), len(part.href)) > _PATH_MAX:
+            raise unreadable(f"the file name of {part.label} has more than {_PATH_MAX} characters")
+    if root_disk:
+        machine = _with_root_disk(machine, root_disk)
+    if not machine.disks[0].file:
+        raise unreadable(
+            f"disk {machine.disks[0].label}, which it boots from, is no file: "
+            "name another root disk with --root-disk"
+        )
+    return machine
+
+
+def _with_root_disk(machine: Machine, name: str) -> Machine:
+    named = [disk for disk in machine.disks if disk.label == name]
+    named = named or [disk for disk in machine.disks if base_name(name) in disk.file_names]
+    if len(named) != 1:
+        labels = ", ".join(disk.label for disk in machine.disks)
+        matches = f"{len(named)} disks" if named else "no disk"
+        raise invalid("root_disk", f"'{words(name)}' names {matches}: give one of {labels}")
+    others = (disk for disk in machine.disks if disk is not named[0])
+    return replace(machine, disks=(named[0], *others), root_disk_guessed=False)
+
+
+def _of_any_kind(text: str) -> Machine:
+    if _VMX.search(text):
+        raise unreadable("it is a .vmx file: export the machine as OVF (ovftool NAME.vmx NAME.ovf)")
+    if text.startswith("# Disk DescriptorFile"):
+        raise unreadable(f"it is the descriptor of a VMDK disk, not of a VM: {BARE_DISK_REMEDY}")
+    if not text.lstrip().startswith("<"):
+        return proxmox.read(text)
+    root = tree(text)
+    if root.tag == "Envelope":
+        return ovf.read(root)
+    if root.tag == "domain":
+        return libvirt_domain.read(root)
+    raise unreadable(f"it begins with <{words(root.tag)}>, not an OVF's <Envelope> or a <domain>")

@@ -1,0 +1,60 @@
+"""Finds and reports the settings of a description that a reader does not recognize.
+
+Readers list what they understand, and everything else is reported. A setting that a newer
+hypervisor adds is therefore never dropped silently.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from xml.etree.ElementTree import Element
+
+from blixard.foreign_vms.machine import words
+
+ANYTHING = "*"
+_NAMES_PER_LINE = 10
+
+
+class Vocabulary:
+    """The elements and attributes that a reader recognizes below some element.
+
+    :param paths: for each element's path ('' for the top element), its recognized attributes,
+        separated by spaces. ``name`` accepts any value and ``name=a|b`` only these values;
+        ``=a|b`` restricts the element's text. `ANYTHING` accepts the element with all its content.
+    """
+
+    def __init__(self, paths: Mapping[str, str]) -> None:
+        self._complete = {path for path, rules in paths.items() if rules == ANYTHING}
+        self._values = {
+            path: {
+                name: frozenset(values.split("|") if values else ())
+                for name, _, values in (rule.partition("=") for rule in rules.split())
+            }
+            for path, rules in paths.items()
+        }
+
+    def unrecognized(self, element: Element, path: str = "") -> Iterator[str]:
+        """Yield the paths of unrecognized elements and attributes, like ``driver/@cache``."""
+        if path in self._complete:
+            return
+        values = self._values.get(path)
+        if values is None:
+            yield path
+            return
+        if "" in values and (element.text or "").strip() not in values[""]:
+            yield path
+        prefix = f"{path}/" if path else ""
+        for name, value in element.attrib.items():
+            if name not in values or (values[name] and value not in values[name]):
+                yield f"{prefix}@{name}"
+        for child in element:
+            yield from self.unrecognized(child, prefix + child.tag)
+
+
+def settings_left_out(names: Iterable[str], owner: str = "") -> Iterator[str]:
+    """Yield sentences that name these settings. Values are omitted: some are passwords."""
+    distinct = list(dict.fromkeys(names))
+    of_owner = f" of {words(owner)}" if owner else ""
+    for start in range(0, len(distinct), _NAMES_PER_LINE):
+        line = ", ".join(map(words, distinct[start : start + _NAMES_PER_LINE]))
+        yield f"these settings{of_owner} do not come along: {line}"

@@ -1,0 +1,74 @@
+"""Reads the vbox:Machine element, in which VirtualBox exports what OVF has no field for.
+
+Source: VirtualBox-settings.xsd in VirtualBox's sources.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from xml.etree.ElementTree import Element
+
+from msgspec.structs import replace
+
+from blixard.foreign_vms.machine import OLD_TPM, Card, number
+from blixard.foreign_vms.text import attribute
+from blixard.foreign_vms.unrecognized import ANYTHING, Vocabulary, settings_left_out
+from blixard.model.hardware import GuestClock
+
+_ADAPTER = "Hardware/Network/Adapter"
+_ATTACHMENTS = ("BridgedInterface", "HostOnlyInterface", "InternalNetwork", "NATNetwork")
+_MACHINE = Vocabulary({
+    "": "required version name OSType snapshotFolder lastStateChange",
+    **dict.fromkeys(("Info", "Description", "MediaRegistry", "StorageControllers"), ANYTHING),
+    "Hardware": "version",
+    "Hardware/CPU": "count",
+    "Hardware/Firmware": "type",
+    "Hardware/GuestProperties": ANYTHING,
+    "Hardware/Memory": "RAMSize",
+    "Hardware/Network": "",
+    _ADAPTER: "slot enabled MACAddress cable type",
+    **{f"{_ADAPTER}/{tag}": ANYTHING for tag in (*_ATTACHMENTS, "DisabledModes")},
+    f"{_ADAPTER}/NAT": "",
+    "Hardware/RTC": "localOrUTC",
+    "Hardware/StorageControllers": ANYTHING,
+    "Hardware/TrustedPlatformModule": "type location",
+    "Platform": "architecture=x86",
+    "Platform/CPU": "count",
+    "Platform/RTC": "localOrUTC",
+})  # fmt: skip
+
+
+class VirtualBoxSettings:
+    """The settings of a virtual system; empty if VirtualBox did not export it."""
+
+    def __init__(self, system: Element) -> None:
+        self._machine = next(system.iterfind("Machine"), Element("Machine"))
+        self._tpm = attribute(self._machine, ".//TrustedPlatformModule", "type", "None").lower()
+        self.os_type = self._machine.get("OSType", "")
+        self.uefi = attribute(self._machine, "Hardware/Firmware", "type").startswith("EFI")
+        self.has_tpm = self._tpm != "none"
+
+    def clock(self, default: GuestClock) -> GuestClock:
+        """Return whether the real-time clock shows UTC or local time."""
+        value = attribute(self._machine, ".//RTC", "localOrUTC").lower()
+        return {"utc": GuestClock.UTC, "local": GuestClock.LOCAL}.get(value, default)
+
+    def completed(self, cards: Sequence[Card]) -> tuple[Card, ...]:
+        """Return the NICs with MACs and link states added. The OVF has one per enabled slot."""
+        adapters = self._machine.findall(f"{_ADAPTER}[@enabled='true']")
+        adapters.sort(key=lambda adapter: number(adapter.get("slot", "0"), "an adapter's slot"))
+        known = [
+            replace(
+                card,
+                mac=card.mac or adapter.get("MACAddress", ""),
+                connected=card.connected and adapter.get("cable") != "false",
+            )
+            for card, adapter in zip(cards, adapters, strict=False)
+        ]
+        return (*known, *cards[len(known) :])
+
+    def differences(self) -> Iterator[str]:
+        """Yield a sentence for each VirtualBox setting that cannot be imported."""
+        if self._tpm == "v1_2":
+            yield OLD_TPM
+        yield from settings_left_out(_MACHINE.unrecognized(self._machine), "VirtualBox")

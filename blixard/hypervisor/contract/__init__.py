@@ -1,0 +1,1 @@
+"""The interface that every hypervisor backend implements. Start with `backend`."""

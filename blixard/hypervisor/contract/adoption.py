@@ -1,0 +1,98 @@
+"""Defines the backend calls that inspect and export foreign domains for adoption.
+
+A foreign domain is a domain that this backend does not manage. Only `discard_foreign` changes one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Protocol
+
+from blixard.foreign_vms.machine import Machine
+from blixard.model.errors import BlixardError, Code
+from blixard.model.foreign import ForeignDomain
+from blixard.model.image import ImageFormat
+
+Left = Callable[[str, str], bool]
+"""Returns whether a Blixard domain is orphaned, given its UUID and its directory.
+
+A domain is orphaned when its VM no longer exists. An orphaned domain counts as foreign.
+"""
+
+
+def nothing_left(uuid: str, directory: str) -> bool:
+    """Treat no domain as orphaned; the default for callers that know of no deleted VM."""
+    return False
+
+
+class Adopting(Protocol):
+    """The adoption part of `Backend`, whose rules on errors apply here too."""
+
+    async def foreign(self, left: Left = nothing_left) -> tuple[ForeignDomain, ...]:
+        """Return the host's foreign domains, sorted by name, with any obstacle to adoption."""
+        ...
+
+    async def discard_foreign(self, name: str, left: Left) -> None:
+        """Remove an orphaned domain and its directory, like `undefine` but by name.
+
+        Raises NOT_FOUND if the domain does not exist. Raises FAILED_PRECONDITION if the domain is
+        active, or was created outside Blixard and so is not orphaned.
+        """
+        ...
+
+    async def describe(self, name: str, left: Left = nothing_left) -> tuple[ForeignDomain, Machine]:
+        """Describe a foreign domain that can be adopted now, including its disk sizes.
+
+        Raises NOT_FOUND and FAILED_PRECONDITION as export_foreign.
+        """
+        ...
+
+    async def tpm_of(self, uuid: str) -> bytes:
+        """Return the TPM state of any stopped domain, foreign or not; empty without a TPM."""
+        ...
+
+    async def export_foreign(
+        self,
+        name: str,
+        fd: int,
+        proceed: Callable[[int, int], Awaitable[bool]],
+        left: Left = nothing_left,
+        *,
+        disk: int = 0,
+    ) -> ImageFormat | None:
+        """Write a complete disk of a foreign domain to an empty file, like Backend.export_disk.
+
+        `disk` is the index among the domain's disks. Every disk but the first is written as qcow2.
+
+        Raises NOT_FOUND if the domain does not exist or is not foreign, FAILED_PRECONDITION with
+        the reason if it cannot be adopted, and CONFLICT if the disk changed during the export.
+        """
+        ...
+
+
+def discardable(domains: tuple[ForeignDomain, ...], name: str) -> ForeignDomain:
+    """Return the named domain.
+
+    :raises BlixardError: as Adopting.discard_foreign.
+    """
+    for domain in domains:
+        if domain.name == name:
+            if not domain.left_over:
+                message = f"domain {name} is somebody else's: virsh undefine {name} removes it"
+                raise BlixardError(Code.FAILED_PRECONDITION, message, field="domain")
+            return domain
+    raise BlixardError(Code.NOT_FOUND, f"there is no foreign domain {name}", field="domain")
+
+
+def adoptable(domains: tuple[ForeignDomain, ...], name: str) -> ForeignDomain:
+    """Return the named domain.
+
+    :raises BlixardError: as Adopting.export_foreign.
+    """
+    for domain in domains:
+        if domain.name == name:
+            if domain.problem:
+                message = f"domain {name} cannot be adopted: {domain.problem}"
+                raise BlixardError(Code.FAILED_PRECONDITION, message, field="domain")
+            return domain
+    raise BlixardError(Code.NOT_FOUND, f"there is no foreign domain {name}", field="domain")

@@ -1,0 +1,464 @@
+"""Defines the interface between a node and the hypervisor that runs its guests.
+
+The value types are immutable and contain everything a backend needs, so a backend never queries
+another layer. Every backend passes ``tests/hypervisor/test_backend_contract.py``. Guarantees that
+apply to all methods are documented on :class:`Backend`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from enum import StrEnum
+from typing import Protocol
+
+import msgspec
+
+from blixard.hypervisor.contract.adoption import Adopting
+from blixard.hypervisor.contract.agent import GuestAgents
+from blixard.hypervisor.contract.checkpoints import Checkpoints
+from blixard.hypervisor.contract.clone_source import Original
+from blixard.hypervisor.contract.display import Displays
+from blixard.hypervisor.contract.migration import Migrating
+from blixard.hypervisor.contract.snapshots import SnapshotBackend
+from blixard.hypervisor.contract.volumes import Volumes
+from blixard.model.hardware import DiskBus, GuestClock, NicModel
+from blixard.model.host_cpu import HostOffer
+from blixard.model.image import ImageFormat
+from blixard.model.platform import GuestCpu
+from blixard.model.vm import USER_NETWORK, Firmware, Graphics
+
+Proceed = Callable[[int, int], Awaitable[bool]]
+"""Progress callback, given the bytes done and the total. False cancels and undoes the work."""
+
+
+class DomainState(StrEnum):
+    """What a domain is doing now, as the hypervisor reports it."""
+
+    RUNNING = "running"
+    PAUSED = "paused"  # vCPUs halted, memory kept: by request, or by a disk error
+    STOPPING = "stopping"  # the guest has powered off, its process is going away
+    STOPPED = "stopped"
+    FAILED = "failed"  # off, although neither the guest nor an operator requested it
+    UNKNOWN = "unknown"
+
+
+ON = (DomainState.RUNNING, DomainState.PAUSED, DomainState.STOPPING)
+"""States in which a domain is active, which means that its QEMU process exists."""
+
+
+class Accelerator(StrEnum):
+    """The accelerator that executes guest instructions."""
+
+    KVM = "kvm"
+    TCG = "tcg"
+
+
+class Nic(msgspec.Struct, frozen=True, kw_only=True):
+    """A network interface card (NIC).
+
+    :param mac: unicast MAC address, lower-case, colon-separated.
+    :param network: a name in :class:`blixard.hypervisor.networks.table.NetworkTable`. ``user`` is
+        QEMU's user-mode network, which allows only outbound connections.
+    :param address: on ``nat``, the address that DHCP reserves for the guest; '' for a dynamic
+        address. An address outside the network's guest range is treated as ''.
+    """
+
+    mac: str
+    network: str = USER_NETWORK
+    address: str = ""
+    model: NicModel = NicModel.VIRTIO
+
+
+class Overlay(msgspec.Struct, frozen=True, kw_only=True):
+    """The root disk: a qcow2 file that stores the differences from a read-only base image.
+
+    :param path: absolute path of the overlay, inside the domain's directory.
+    :param base_path: absolute path of the base image, which is never written.
+    :param base_format: ``raw`` or ``qcow2``; never probed from the content.
+    :param size_bytes: virtual size; a multiple of 512 and at least the size of the base.
+    :param must_exist: if the file is missing, define() fails with CONFLICT instead of creating it.
+    """
+
+    path: str
+    base_path: str
+    base_format: str
+    size_bytes: int
+    must_exist: bool = False
+
+
+class Seed(msgspec.Struct, frozen=True, kw_only=True):
+    """A cloud-init NoCloud data source, attached to the guest as an ISO 9660 disk.
+
+    :param path: absolute path of the ISO, inside the domain's directory.
+    :param hostname: ``local-hostname`` of the meta-data.
+    :param instance_id: a new ID makes cloud-init treat the next boot as a first boot.
+    :param user_data: text of ``user-data``; may contain secrets.
+    :param network_config: text of ``network-config``; if empty, the file is omitted.
+    """
+
+    path: str
+    hostname: str
+    instance_id: str
+    user_data: str
+    network_config: str = ""
+
+
+class Disk(msgspec.Struct, frozen=True, kw_only=True):
+    """A volume attached as an additional disk, writable by default.
+
+    :param name: the volume's name. The guest sees the first 20 characters as the disk's serial.
+    :param path: absolute path of the volume's file, outside the domain's directory.
+    """
+
+    name: str
+    path: str
+    read_only: bool = False
+
+
+class Cdrom(msgspec.Struct, frozen=True, kw_only=True):
+    """CD-ROM media: the absolute path of a raw image, which is never written."""
+
+    path: str
+
+
+class GuestPlatform(msgspec.Struct, frozen=True, kw_only=True):
+    """The CPU baseline that a guest sees on every host: a versioned machine type and a CPU.
+
+    :param number: the baseline's number, which :class:`Observation` reports.
+    :param cpu: None to use the host's CPU.
+    :param nic_boot_roms: whether NICs have a boot ROM.
+    """
+
+    number: int
+    machine: str
+    cpu: GuestCpu | None
+    nic_boot_roms: bool = True
+
+
+class Domain(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything needed to run one VM on this host.
+
+    :param uuid: canonical lower-case UUID, which identifies the domain in all other calls.
+    :param directory: absolute path that holds the overlay, seed, console log and firmware
+        variables. undefine() removes the directory, so nothing in it may outlive the domain.
+    :param revision: the spec revision this definition came from; :class:`Observation` reports it.
+    :param max_vcpus: the most vCPUs that update() can hot-plug up to; 0 disables hot-plug.
+    :param max_memory_mib: the same limit for memory.
+    :param disks: volumes, in the order in which the guest sees them.
+    :param cdrom: the media in the CD-ROM drive that every domain has; None for an empty drive.
+    :param platform: None for the host's CPU and newest machine type.
+    :param drivers: the media in a second CD-ROM drive, which exists only if this is set.
+    """
+
+    uuid: str
+    name: str
+    vcpus: int
+    memory_mib: int
+    overlay: Overlay
+    seed: Seed | None
+    nics: tuple[Nic, ...]
+    console_log: str
+    directory: str
+    revision: int
+    firmware: Firmware = Firmware.BIOS
+    graphics: Graphics = Graphics.NONE
+    max_vcpus: int = 0
+    max_memory_mib: int = 0
+    disks: tuple[Disk, ...] = ()
+    cdrom: Cdrom | None = None
+    platform: GuestPlatform | None = None
+    disk_bus: DiskBus = DiskBus.VIRTIO
+    clock: GuestClock = GuestClock.UTC
+    tpm: bool = False
+    secure_boot: bool = False
+    hyperv: bool = False
+    drivers: Cdrom | None = None
+
+
+class Observation(msgspec.Struct, frozen=True, kw_only=True):
+    """The observed state of a domain at one moment.
+
+    :param reason: human-readable reason for the state; may be empty.
+    :param revision: the revision of the persistent definition, which applies at the next boot.
+    :param running_revision: the revision of the running guest's hot-pluggable settings, from its
+        boot or the last update(); None while off.
+    :param boot_revision: the revision that the running guest booted from; None if off or unknown.
+    :param changed: the parts of the persistent definition that have drifted since define():
+        ``memory``, ``vcpus``, ``disks``, ``cards``.
+    :param addresses: the guest's IP addresses; empty while off.
+    :param pid: identifies the current boot and differs after every start; None while off.
+    :param disk_bytes: virtual size of the root disk; None if unknown.
+    :param agent_connected: a guest agent has opened its channel, although it may still be
+        unresponsive. ``addresses`` holds the agent's last report, if there is one.
+    :param macs: the MAC addresses in the persistent definition and in the running guest.
+    :param vcpus: the running guest's vCPU count; None while off.
+    :param memory_mib: the running guest's actual memory; None while off. A resize takes time, and
+        never takes effect in a guest without a balloon driver.
+    :param max_memory_mib: the memory limit that the guest booted with; None while off.
+    :param reverting: the request number that revert_note() stored in the definition, or 0.
+    :param saved: the domain is off, and its next start restores saved memory (managed save).
+    :param keeps_name: the domain is off, but the hypervisor currently cannot rename it.
+    :param machine: the running guest's machine type; '' while off.
+    :param platform: the number of the CPU baseline that the guest booted with; 0 for none.
+    :param leased: the running guest's DHCP leases on ``nat``, by MAC address.
+    :param other_accelerator: the persistent definition is not for the backend's accelerator.
+    """
+
+    uuid: str
+    name: str
+    state: DomainState
+    reason: str
+    revision: int
+    addresses: tuple[str, ...] = ()
+    pid: int | None = None
+    disk_bytes: int | None = None
+    running_revision: int | None = None
+    boot_revision: int | None = None
+    changed: tuple[str, ...] = ()
+    agent_connected: bool = False
+    macs: tuple[str, ...] = ()
+    vcpus: int | None = None
+    memory_mib: int | None = None
+    max_memory_mib: int | None = None
+    reverting: int = 0
+    saved: bool = False
+    keeps_name: bool = False
+    machine: str = ""
+    platform: int = 0
+    leased: Mapping[str, str] = {}
+    other_accelerator: bool = False
+
+
+class Event(msgspec.Struct, frozen=True, kw_only=True):
+    """A prompt to observe one domain again, or all domains if ``resync`` is set (uuid is "").
+
+    Events are level-triggered and carry no state. Several changes may produce one event, so act on
+    the result of :meth:`Backend.observe`.
+    """
+
+    uuid: str
+    resync: bool = False
+
+
+class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """The host's logical CPUs, physical memory in MiB, and hypervisor.
+
+    :param offer: the machine types and CPU available to guests; None if the hypervisor does not
+        report them.
+    :param nat_subnet: the IPv4 subnet of ``nat``: the subnet that guests already use, or else the
+        subnet that will be created for the next guest.
+    :param mtus: the MTU in bytes of each configured network whose bridge exists.
+    """
+
+    cpus: int
+    memory_mib: int
+    accelerator: Accelerator
+    hypervisor: str
+    library: str
+    offer: HostOffer | None = None
+    nat_subnet: str = ""
+    mtus: Mapping[str, int] = {}
+
+
+class ConsoleStream(Protocol):
+    """An open serial console. Reads and writes may run concurrently. The caller closes it.
+
+    A slow reader does not block the guest: excess output is replaced by a line that reports the
+    gap. The console log always receives all output.
+    """
+
+    async def read(self) -> bytes:
+        """Return the guest's next output; b'' once the guest is off or the console is closed."""
+        ...
+
+    async def write(self, data: bytes) -> None:
+        """Send input to the guest. Return when the stream can accept more.
+
+        Raises FAILED_PRECONDITION if the console has ended, and UNAVAILABLE on a timeout.
+        """
+        ...
+
+    async def close(self) -> None:
+        """Disconnect without affecting the guest, and end :meth:`read`. Idempotent."""
+        ...
+
+
+class Backend(
+    GuestAgents, Displays, SnapshotBackend, Volumes, Adopting, Migrating, Checkpoints, Protocol
+):
+    """Runs guests on one host.
+
+    Every call is idempotent. Calls for one domain are serialized. A call runs to completion even if
+    its caller is cancelled, so that no partial state remains. The backend reports and changes only
+    the domains that it defined.
+
+    Every method raises BlixardError: UNAVAILABLE if the hypervisor does not respond (the outcome is
+    then unknown), NOT_FOUND for an unknown uuid if the method needs the domain, and
+    INVALID_ARGUMENT for a value that no backend accepts.
+    """
+
+    @property
+    def name(self) -> str:
+        """The backend's name in configuration and metrics."""
+        ...
+
+    async def open(self) -> None:
+        """Connect to the hypervisor. Raises UNAVAILABLE on failure; the call may be retried."""
+        ...
+
+    async def close(self) -> None:
+        """Disconnect; guests keep running. Ends :meth:`events`."""
+        ...
+
+    async def facts(self) -> HostFacts:
+        """Return the host's resources and capabilities."""
+        ...
+
+    async def define(self, domain: Domain) -> None:
+        """Write the persistent definition, and create any missing directory, overlay and seed.
+
+        A running guest picks up a changed definition at its next boot. An existing overlay is left
+        unchanged; use grow_disk() to enlarge it. An existing domain keeps its name; use rename() to
+        change it. A failed first define leaves nothing behind, except after UNAVAILABLE: the
+        outcome is then unknown, and define() or undefine() resolves it.
+
+        Raises ALREADY_EXISTS if another domain has the name or the uuid; FAILED_PRECONDITION if an
+        existing overlay has another base or is larger, or the base image is unusable;
+        RESOURCE_EXHAUSTED if the disk is full; and the firmware errors of start().
+        """
+        ...
+
+    async def update(self, domain: Domain) -> None:
+        """Apply the definition set by define() to a running guest. Do nothing if it is off.
+
+        Changes that cannot be hot-plugged wait for the next boot. Changes that are already in
+        effect are skipped, so an interrupted call can be repeated.
+
+        Raises FAILED_PRECONDITION if the guest does not release or accept a device, UNAVAILABLE
+        while the guest may still release it, and RESOURCE_EXHAUSTED if the host lacks a resource.
+        """
+        ...
+
+    async def start(self, uuid: str) -> None:
+        """Boot the guest, or resume a paused guest. Do nothing if it is running.
+
+        Raises RESOURCE_EXHAUSTED if the host lacks memory, and FAILED_PRECONDITION with field
+        ``firmware`` if the host lacks the firmware.
+        """
+        ...
+
+    async def shutdown(self, uuid: str) -> None:
+        """Press the power button, which the guest may ignore, and return. Do nothing if off.
+
+        A paused guest cannot react to the button, so it is resumed first.
+        """
+        ...
+
+    async def destroy(self, uuid: str) -> None:
+        """Force the guest off. Do nothing if it is off."""
+        ...
+
+    async def pause(self, uuid: str) -> None:
+        """Pause the guest, keeping its memory. Do nothing if it is off or paused."""
+        ...
+
+    async def resume(self, uuid: str) -> None:
+        """Resume a paused guest. Do nothing if it is off or running."""
+        ...
+
+    async def reset(self, uuid: str) -> None:
+        """Press the reset button. Do nothing if the guest is off.
+
+        The guest reboots in the same process and keeps its live definition. A paused guest is
+        resumed and boots.
+        """
+        ...
+
+    async def grow_disk(self, uuid: str, size_bytes: int) -> None:
+        """Grow the root disk to `size_bytes`, a multiple of 512, unless it is already as large.
+
+        A running guest sees the new size immediately. A crash leaves the old size or the new size.
+        Raises RESOURCE_EXHAUSTED if the disk is full.
+        """
+        ...
+
+    async def undefine(self, uuid: str, directory: str) -> None:
+        """Force the guest off, then remove the definition and directory if they exist.
+
+        Raises FAILED_PRECONDITION if the definition names another directory.
+        """
+        ...
+
+    async def observe(self, uuid: str) -> Observation | None:
+        """Return the domain's current state; None if this backend manages no such domain."""
+        ...
+
+    async def observe_all(self) -> tuple[Observation, ...]:
+        """Return the state of all domains that this backend manages, sorted by uuid."""
+        ...
+
+    async def console(self, uuid: str, *, force: bool = False) -> ConsoleStream:
+        """Open the serial console of an active domain. Earlier output is not replayed.
+
+        ``force`` closes another client's stream. Raises FAILED_PRECONDITION if the domain is off,
+        or if the console is already open and ``force`` is not set.
+        """
+        ...
+
+    async def copy_disk(self, domain: Domain, source: str, proceed: Proceed) -> bool:
+        """Copy the root disk of `source` to `domain`, which is not defined yet.
+
+        `source` is the uuid of a stopped domain with the same base image. The source cannot start
+        and its disk cannot grow during the copy. An existing copy counts as success.
+
+        `proceed` is called several times a second. If it returns False, the partial copy is removed
+        and this method returns False. A cancelled caller must make `proceed` return False.
+
+        Raises FAILED_PRECONDITION if the source is missing, active or saved, or has another base or
+        a larger disk; CONFLICT if the source disk changed during the copy; RESOURCE_EXHAUSTED if
+        the disk is full.
+        """
+        ...
+
+    async def clone_disks(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
+        """Copy the root disk and volumes of a domain in any state, or of one of its snapshots.
+
+        Works like copy_disk. The copies are from one point in time and contain no snapshots, and
+        either all or none are created. A running guest keeps running; its guest agent, if
+        responsive, briefly freezes the file systems. The guest is always thawed, at the latest when
+        the next backend opens.
+
+        Raises like copy_disk, except that an active source is allowed. Also raises
+        FAILED_PRECONDITION for a missing snapshot, and a retryable CONFLICT if the guest stopped.
+        """
+        ...
+
+    async def export_disk(self, uuid: str, fd: int, proceed: Proceed) -> ImageFormat | None:
+        """Write the root disk of a stopped domain, including its base image, to an empty file.
+
+        Returns the format of the written image, or None if `proceed` returned False. The domain
+        cannot start during the export. A cancelled caller must make `proceed` return False.
+
+        Raises FAILED_PRECONDITION if the domain is missing, active or saved, and RESOURCE_EXHAUSTED
+        if the disk is full.
+        """
+        ...
+
+    async def rename(self, uuid: str, name: str) -> None:
+        """Rename a stopped domain. Do nothing if the domain is active or already has the name.
+
+        Raises ALREADY_EXISTS if another domain has the name.
+        """
+        ...
+
+    async def name_guests(self, names: Mapping[str, str]) -> None:
+        """Replace Blixard's DNS records on ``nat`` with `names`, keyed by IPv4 address.
+
+        Does nothing until a guest has needed the network. The caller repeats the call when a guest
+        runs.
+        """
+        ...
+
+    def events(self) -> AsyncIterator[Event]:
+        """Yield change events from open() until close(). Supports only one consumer."""
+        ...

@@ -1,0 +1,220 @@
+"""Defines the backend calls that read a domain's disks at one point in time.
+
+Each consumer (backup or replication) has a *chain* of checkpoints, and requests the changes since
+the last checkpoint that it stored safely. A domain has one read session (`Reading`) at a time, and
+a session can be preempted. The unread extents then remain pending: at the next checkpoint the
+consumer reads those extents and the new changes. The consumer's data is complete as of the first
+checkpoint that leaves nothing pending.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
+from typing import TYPE_CHECKING, NamedTuple, Protocol
+
+from blixard.model.boot_state import BootState
+
+if TYPE_CHECKING:
+    from blixard.hypervisor.contract.backend import Overlay
+
+BLOCK_BYTES = 64 << 10
+"""Granularity of change tracking. The last block of a disk may be shorter."""
+READ_BYTES_MAX = 4 << 20
+
+
+class Extent(NamedTuple):
+    """A range of complete blocks at guest offsets. `zero`: the range is known to read as zeros."""
+
+    offset: int
+    length: int
+    zero: bool = False
+
+
+class Signal(Protocol):
+    """The read-only side of an ``asyncio.Event``, for pure modules that may not import asyncio."""
+
+    def is_set(self) -> bool:
+        """Return whether the event is set."""
+        ...
+
+    async def wait(self) -> bool:
+        """Wait until the event is set."""
+        ...
+
+
+class DiskReader(Protocol):
+    """One disk as it was at a checkpoint."""
+
+    @property
+    def size_bytes(self) -> int:
+        """The disk's virtual size."""
+        ...
+
+    @property
+    def incremental(self) -> bool:
+        """Whether `extents` lists the changes since the requested checkpoint.
+
+        If False, `extents` covers everything that may differ from the base image (for a root disk)
+        or from zeros (for a volume), and the consumer must discard its earlier data for this disk.
+        """
+        ...
+
+    @property
+    def extents(self) -> Sequence[Extent]:
+        """The extents to read, sorted and non-overlapping."""
+        ...
+
+    async def read(self, offset: int, length: int) -> bytes:
+        """Read up to READ_BYTES_MAX from any part of the disk. Calls may run concurrently.
+
+        Raises CONFLICT once the session has ended, because it was preempted or the guest stopped.
+        """
+        ...
+
+
+class Reading(Protocol):
+    """A read session: the disks of a domain at one checkpoint."""
+
+    @property
+    def checkpoint(self) -> str:
+        """The checkpoint's name, which is unique across all hosts."""
+        ...
+
+    @property
+    def quiesced(self) -> bool:
+        """Whether the guest was off, or its agent froze its file systems and thawed them again."""
+        ...
+
+    @property
+    def freeze_problem(self) -> str:
+        """The problem with this freeze, or with an earlier one that suspended freezing; or ''."""
+        ...
+
+    @property
+    def root(self) -> DiskReader:
+        """The root disk, including its base image."""
+        ...
+
+    @property
+    def volumes(self) -> Mapping[str, DiskReader]:
+        """The volumes attached at this checkpoint, by file path."""
+        ...
+
+    @property
+    def boot_state(self) -> BootState:
+        """The domain's firmware variables and TPM state."""
+        ...
+
+    @property
+    def wanted(self) -> Signal:
+        """Set when the session should end. The backend ends it by force soon afterwards."""
+        ...
+
+
+class DiskWriter(Protocol):
+    """Writes at guest offsets to a disk that is not attached to a domain."""
+
+    async def write(self, offset: int, data: bytes | memoryview) -> None:
+        """Write up to READ_BYTES_MAX. Calls may run concurrently."""
+        ...
+
+    async def zero(self, offset: int, length: int) -> None:
+        """Make this range read as zeros, regardless of the base image's content."""
+        ...
+
+
+class StoredDisk(Protocol):
+    """A disk that is not attached to a domain, open for reading.
+
+    Its methods raise FAILED_PRECONDITION if the file cannot be read.
+    """
+
+    @property
+    def size_bytes(self) -> int:
+        """The disk's virtual size."""
+        ...
+
+    async def own_extents(self, offset: int, length: int) -> Sequence[Extent]:
+        """Return the blocks in this range that the file stores, as opposed to its base image."""
+        ...
+
+    async def read(self, offset: int, length: int) -> bytes:
+        """Read up to READ_BYTES_MAX. Calls may run concurrently."""
+        ...
+
+
+class Checkpoints(Protocol):
+    """The checkpoint part of blixard.hypervisor.contract.backend.Backend, whose common rules apply
+    here.
+    """
+
+    def checkpoint(
+        self, uuid: str, *, chain: str, since: str = "", quiesce: bool = True
+    ) -> AbstractAsyncContextManager[Reading]:
+        """Wait for earlier sessions, then take a checkpoint of a running or stopped domain.
+
+        A running guest keeps running. A migration, revert, start or any other operation that the
+        session would block ends the session immediately. Another checkpoint waits until this
+        session has used its time slice.
+
+        Only the new checkpoint and `since` are kept in this chain. They survive clean shutdowns,
+        live migrations, hot-plugs and restarts of the daemon and libvirtd. A disk is not
+        `incremental` if `since` is unknown or unreliable for that disk.
+
+        :param chain: 1 to 40 of ``a-z``, ``0-9`` and ``-``.
+        :param since: the `checkpoint` of an earlier session; '' to begin a chain.
+        :param quiesce: whether to freeze the guest's file systems; see
+            blixard.hypervisor.contract.freeze_backoff.
+
+        Raises FAILED_PRECONDITION for a stopped domain that has saved memory or a disk that fails
+        `check_disk`, RESOURCE_EXHAUSTED if the disk is full, and CONFLICT for retryable failures.
+        """
+        ...
+
+    async def chains(self, uuid: str) -> frozenset[str]:
+        """Return the chains for which the domain has checkpoints."""
+        ...
+
+    async def end_chain(self, uuid: str, chain: str) -> None:
+        """Delete the chain's checkpoints, if there are any."""
+        ...
+
+    async def volume_from_image(self, overlay: Overlay) -> None:
+        """Create the file of a volume at `overlay.path`, with a copy of the base image's data.
+
+        The file must not exist. `write_disk` then grows it and makes it durable. After a
+        failure the caller removes it.
+
+        Raises RESOURCE_EXHAUSTED when the disk is full.
+        """
+        ...
+
+    def write_disk(
+        self, path: str, size_bytes: int, *, base: Overlay | None = None
+    ) -> AbstractAsyncContextManager[DiskWriter]:
+        """Open the file of a volume or, with `base`, of a root disk on that overlay's image.
+
+        The file is created or grown as needed. When the context exits without an error, all data is
+        on stable storage. After a crash, every block that was being written is undefined until it
+        is written again; other blocks are unchanged.
+
+        Raises RESOURCE_EXHAUSTED if the disk is full.
+        """
+        ...
+
+    def read_disk(self, path: str) -> AbstractAsyncContextManager[StoredDisk]:
+        """Open the file of a volume or root disk that is not attached to a domain."""
+        ...
+
+    async def check_disk(self, path: str, *, uuid: str = "", base_path: str = "") -> str:
+        """Check the structure of a disk's file without changing it.
+
+        Returns what is wrong, as the predicate of a sentence about the file; '' if the file is
+        sound or missing. An exception means that the check could not run.
+
+        :param uuid: the domain that may have the disk. It cannot start during the check. If its
+            guest is running, only the header is checked.
+        :param base_path: the image that the file must be built on; '' accepts any.
+        """
+        ...

@@ -1,0 +1,195 @@
+"""Defines the backend calls for the source and the target of a migration.
+
+The caller keeps this order: `receive` on the target, `send` on the source, transfer of the run
+permit, and only then `start` on the target to resume the guest. `undefine` removes an abandoned
+incoming guest. See docs/decisions/052-how-a-vm-moves.md for the reasons.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from enum import StrEnum
+from typing import TYPE_CHECKING, Protocol
+
+import msgspec
+
+from blixard.model.errors import BlixardError, Code
+
+if TYPE_CHECKING:
+    from blixard.hypervisor.contract.backend import Domain
+
+
+UNRESPONSIVE = "process"
+"""The `field` of errors about a guest whose process hangs."""
+
+
+class Berth(msgspec.Struct, frozen=True, kw_only=True):
+    """The host-specific paths and networks that a guest's definition must use on the target.
+
+    :param directory: the domain's directory. The files in it keep their names.
+    :param base_path: the base image of the root disk.
+    :param cdrom_path: the media in the CD-ROM drive; '' for none.
+    :param drivers_path: the media in the second CD-ROM drive; '' for none.
+    :param volumes: the file of each volume, by volume name.
+    :param cards: the source type (as in libvirt's XML) and source name of each NIC, by MAC address.
+    :param owner: the owner to record in the domain's metadata.
+    :param direct_io: whether the disks can be opened with O_DIRECT.
+    :param name: the domain's name, which may be newer than the running guest's name on the source.
+    :param live: True for a live migration, False for an offline migration.
+    """
+
+    name: str
+    directory: str
+    base_path: str
+    owner: str
+    cdrom_path: str = ""
+    volumes: Mapping[str, str] = {}
+    cards: Mapping[str, tuple[str, str]] = {}
+    direct_io: bool = True
+    live: bool = True
+    drivers_path: str = ""
+
+
+class Sockets(msgspec.Struct, frozen=True, kw_only=True):
+    """The Unix sockets of one migration, as absolute paths that are the same on both hosts.
+
+    On the source, a tunnel listens on each socket and forwards to the target: `control` to the
+    hypervisor's socket, `disks` and `memory` to the incoming guest's process, and `files` to the
+    backend, which receives the files that the hypervisor does not migrate.
+    """
+
+    control: str
+    disks: str
+    memory: str
+    files: str
+
+
+class Stage(StrEnum):
+    """The current phase of an outgoing migration."""
+
+    STARTING = "starting"  # the target is starting the guest's process
+    DISKS = "disks"
+    MEMORY = "memory"
+    SWITCHING = "switching"  # the guest is paused on the source
+
+
+class Sent(msgspec.Struct, frozen=True, kw_only=True):
+    """The progress of an outgoing migration.
+
+    `downtime_ms` is the hypervisor's estimate of the downtime for a switchover now; 0 if unknown.
+    """
+
+    stage: Stage
+    bytes_done: int = 0
+    bytes_total: int = 0
+    bytes_per_second: int = 0
+    downtime_ms: int = 0
+
+
+class Pace(msgspec.Struct, frozen=True, kw_only=True):
+    """The bandwidth and downtime limits of a migration.
+
+    :param mib_per_second: the bandwidth limit; 0 for unlimited.
+    :param downtime_ms: the allowed downtime; 0 postpones the switchover.
+    :param longest_ms: the ceiling to which the backend gradually raises the allowed downtime if the
+        guest dirties memory faster than it is sent.
+    """
+
+    mib_per_second: int = 0
+    downtime_ms: int = 300
+    longest_ms: int = 10_000
+
+
+class Migrating(Protocol):
+    """The migration part of :class:`Backend`, whose rules on errors apply here too."""
+
+    async def receive(
+        self,
+        domain: Domain,
+        volume_bytes: Mapping[str, int],
+        sockets: Sockets,
+        *,
+        live: bool = True,
+    ) -> Berth:
+        """Prepare everything that the hypervisor does not migrate. Do not define the domain.
+
+        This creates the directory, empty disks of the exact sizes, the seed and the networks.
+        Leftovers of an earlier attempt, including a paused guest, are removed first, because data
+        in an old disk would show through. Call this only for a VM that has no run permit here. A
+        running guest is left unchanged and causes FAILED_PRECONDITION.
+
+        :param domain: its root disk must have the same size as on the source.
+        :param volume_bytes: the virtual size of each volume, by name.
+        :param live: False for an offline migration, which copies the disk files unchanged.
+        """
+        ...
+
+    async def send(
+        self,
+        uuid: str,
+        berth: Berth,
+        sockets: Sockets,
+        *,
+        pace: Pace,
+        told: Callable[[Sent], None],
+    ) -> bool:
+        """Migrate a guest, live or offline as `berth` specifies. The source's files are kept.
+
+        Returns True when the guest is gone from this host and complete on the target: either
+        paused, or off with its snapshots and saved memory.
+
+        Returns False if `stop_sending` aborted the migration. Cancelling the caller also aborts it.
+        After an abort or any error, use `recall` to find out where the guest is.
+
+        :raises BlixardError: FAILED_PRECONDITION if the guest cannot be live-migrated, UNAVAILABLE
+            for retryable failures.
+        """
+        ...
+
+    async def set_pace(self, uuid: str, pace: Pace) -> None:
+        """Change the limits of an outgoing migration, if one is running."""
+        ...
+
+    async def stop_sending(self, uuid: str) -> bool:
+        """Abort an outgoing migration. Return False if it is too late or none is running."""
+        ...
+
+    async def recall(self, uuid: str) -> bool:
+        """Return whether the guest is still here after a `send` that failed or was interrupted.
+
+        Waits until the hypervisor has finished the job, and resumes a guest that the attempt left
+        paused. A stopped domain also counts as here. False means that only the target has the
+        guest.
+
+        The tunnel to the target must already be closed. Raises `unresponsive` for a paused guest
+        whose process hangs, because the hypervisor may still be about to give that guest up.
+        """
+        ...
+
+    async def has_arrived(self, uuid: str, *, persist: bool = True) -> bool:
+        """Return whether an incoming guest is complete and not yet running.
+
+        :param persist: also write to disk what so far exists only in the guest's memory: the UEFI
+            variables. That delays the resume, because libvirt recompiles the AppArmor profile.
+        """
+        ...
+
+    async def why_not_live(self, uuid: str) -> str:
+        """Return why an active guest cannot be live-migrated; '' if it can.
+
+        Raises `unresponsive` if the guest's process hangs, because it cannot shut down either.
+        """
+        ...
+
+
+def unresponsive(why: str) -> BlixardError:
+    """Return the error for a guest whose process hangs. `why` describes the symptom."""
+    message = f"{why}: get the process running again, or stop the VM with --force"
+    return BlixardError(Code.FAILED_PRECONDITION, message, field=UNRESPONSIVE)
+
+
+def runs_here(uuid: str) -> BlixardError:
+    """Return the error for receiving a guest that is running here and so is not a leftover."""
+    return BlixardError(
+        Code.FAILED_PRECONDITION, f"domain {uuid} runs on this host, and cannot be received"
+    )

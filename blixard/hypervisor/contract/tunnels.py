@@ -1,0 +1,55 @@
+"""Defines the tunnels that connect a migration's sockets on the source to the target."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from blixard.hypervisor.contract.migration import Sockets
+from blixard.model.tunnel import TunnelOffer
+
+
+class Tunnel(Protocol):
+    """The source's end of an open tunnel.
+
+    When the tunnel ends, all of its connections close at both ends and its sockets are removed.
+    """
+
+    async def ended(self) -> str:
+        """Wait until the tunnel has ended and return the reason. Callable any number of times."""
+        ...
+
+    async def close(self) -> None:
+        """Close the tunnel. Idempotent."""
+        ...
+
+
+class Tunnels(Protocol):
+    """The tunnels of one node."""
+
+    async def make_ready(self) -> None:
+        """Start the tunnel process in advance, so that the next tunnel opens quickly. Optional.
+
+        :raises BlixardError: UNAVAILABLE if tunnels are not available.
+        """
+        ...
+
+    async def admit(self, peer: str, operation: str, sockets: Sockets) -> TunnelOffer:
+        """On the target: allow a node to open one tunnel for an operation within 30 seconds.
+
+        The tunnel connects to the hypervisor's socket (`control`), and to the sockets of the
+        incoming guest and the backend once they listen (`disks`, `memory`, `files`). An existing
+        tunnel for the same operation is closed. This end closes when the source's end does.
+
+        :raises BlixardError: UNAVAILABLE if tunnels are not available; names the setting to change.
+        """
+        ...
+
+    async def open(self, offer: TunnelOffer, sockets: Sockets) -> Tunnel:
+        """On the source: connect to the target and listen on the sockets.
+
+        The sockets' directory is created, and is removed when the tunnel ends.
+
+        :raises BlixardError: UNAVAILABLE, naming the port and the setting, if the target is
+            unreachable or refuses the connection.
+        """
+        ...

@@ -1,0 +1,84 @@
+"""Lists, adds and removes dirty bitmaps in a qcow2 file that no guest has open.
+
+Each bitmap records the writes since its creation. QEMU marks bitmaps as in use while it may write
+to the file, and stores them on close. A bitmap that is still marked was left by a killed process
+and is unreliable.
+
+Source: QEMU, docs/interop/qcow2.txt, "Bitmaps extension" and "Bitmap directory".
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import struct
+from collections.abc import Callable
+from pathlib import Path
+
+from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES
+from blixard.hypervisor.disks.checkpoint_names import chain_of
+from blixard.hypervisor.disks.qcow2 import HEADER_READ_BYTES, bitmap_directory
+from blixard.hypervisor.disks.qemu_img import QEMU_IMG, TIMEOUT_SECONDS, lent, lone_qcow2, run_on
+from blixard.hypervisor.host.files import fsync_path, translate_os_error
+from blixard.model.errors import BlixardError, Code
+from blixard.security.sandbox import image_sandbox
+
+Which = Callable[[str, bool], bool]
+"""Selects bitmaps by name and by whether they have recorded every write."""
+
+_ENTRY = struct.Struct(">12xI2xHI")  # flags, name length, length of extra data before the name
+_IN_USE, _RECORDING = 1, 2
+_DIRECTORY_BYTES_MAX = 1 << 20
+
+
+def broken(name: str, whole: bool) -> bool:
+    """Select inconsistent checkpoint bitmaps, which stop QEMU from growing or migrating a disk."""
+    return not whole and ours(name, whole)
+
+
+def ours(name: str, whole: bool) -> bool:
+    """Select the bitmaps of Blixard's checkpoints."""
+    return bool(chain_of(name))
+
+
+def bitmaps_in(path: Path) -> dict[str, bool]:
+    """Map each bitmap's name to whether it recorded every write; empty without a file. Blocks."""
+    try:
+        with path.open("rb") as file:
+            count, offset, length = bitmap_directory(file.read(HEADER_READ_BYTES))
+            directory = os.pread(file.fileno(), min(length, _DIRECTORY_BYTES_MAX), offset)
+        found, at = {}, 0
+        for _ in range(count):
+            flags, name_bytes, before = _ENTRY.unpack_from(directory, at)
+            start = at + _ENTRY.size + before
+            name = directory[start : start + name_bytes].decode(errors="replace")
+            found[name] = flags & (_IN_USE | _RECORDING) == _RECORDING
+            at = (start + name_bytes + 7) // 8 * 8
+    except FileNotFoundError:
+        return {}
+    except OSError as error:
+        raise translate_os_error(error, f"reading {path}") from error
+    except (ValueError, OverflowError, struct.error) as error:
+        message = f"{path} is damaged or not a disk of ours: {error}"
+        raise BlixardError(Code.FAILED_PRECONDITION, message) from error
+    return found
+
+
+async def add(path: Path, name: str) -> None:
+    """Add a bitmap. Raises as blixard.hypervisor.disks.qemu_img.run_on."""
+    await _change(path, name, "--add", "-g", str(BLOCK_BYTES))
+
+
+async def drop(path: Path, which: Which) -> None:
+    """Durably remove the selected bitmaps. Raises as blixard.hypervisor.disks.qemu_img.run_on."""
+    for name, consistent in (await asyncio.to_thread(bitmaps_in, path)).items():
+        if which(name, consistent):
+            await _change(path, name, "--remove")
+
+
+async def _change(path: Path, name: str, *options: str) -> None:
+    sandbox = image_sandbox()
+    async with lent(path, sandbox) as fd:
+        arguments = ("bitmap", *options, "--", lone_qcow2(fd), name)
+        await run_on(path, fd, arguments, sandbox, QEMU_IMG, TIMEOUT_SECONDS)
+    await asyncio.to_thread(fsync_path, path)

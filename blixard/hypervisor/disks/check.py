@@ -1,0 +1,109 @@
+"""Checks the structure of a qcow2 file with ``qemu-img check``.
+
+The check reads the file's tables and not the guest's data. It finds a truncated file and broken
+tables, but not a changed byte of data.
+
+Source: https://www.qemu.org/docs/master/tools/qemu-img.html, "check".
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from pathlib import Path
+
+from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.disks.qcow2 import HEADER_READ_BYTES, is_marked_corrupt, parse_header
+from blixard.hypervisor.disks.qemu_img import QEMU_IMG, failed, lent, lone_qcow2
+from blixard.hypervisor.host.files import MEDIA_ERRORS, translate_os_error
+from blixard.model.errors import BlixardError, Code
+from blixard.security.sandbox import Ended, Limits, fd_path, image_sandbox
+
+TIMEOUT_SECONDS = 3600
+QUICK_CHECK_BYTES = 128 << 30
+"""A file of this length has 16 MiB of tables, which is little enough to check routinely."""
+
+_SOUND, _INCOMPLETE, _CORRUPT, _LEAKS = 0, 1, 2, 3
+_HOST_ERRORS = (errno.ENOMEM, errno.EACCES, errno.EMFILE, errno.ENFILE, errno.EAGAIN)
+_FILE_BYTES_PER_MEMORY_BYTE = 16 << 10
+"""qemu-img keeps two bytes for each cluster of 64 KiB; this allows twice that."""
+_DETAIL_CHARACTERS = 120
+
+
+def damaged(path: Path | str, problem: str) -> BlixardError:
+    """Return the error for a disk that is not read because it failed its check."""
+    return BlixardError(Code.FAILED_PRECONDITION, f"the disk {path} {problem}")
+
+
+async def find_damage(path: Path, *, base_path: str = "", in_use: bool = False) -> str:
+    """Describe the file's damage as the predicate of a sentence; '' if it is intact or missing.
+
+    :param base_path: the image that the file must name as its base; '' accepts any.
+    :param in_use: a guest has the file open, so only the header is checked.
+    :raises BlixardError: if the check could not run, which implies nothing about the file.
+    """
+    try:
+        size, head = await in_thread(lambda: _size_and_head(path))
+    except FileNotFoundError:
+        return ""
+    except OSError as error:
+        if error.errno in MEDIA_ERRORS:
+            return f"cannot be read: {error.strerror}"
+        raise translate_os_error(error, f"checking {path}") from error
+    if (problem := _header_damage(head, base_path)) or in_use:
+        return problem
+    return await _table_damage(path, size)
+
+
+def _size_and_head(path: Path) -> tuple[int, bytes]:
+    with path.open("rb") as file:
+        return os.fstat(file.fileno()).st_size, file.read(HEADER_READ_BYTES)
+
+
+def _header_damage(head: bytes, base_path: str) -> str:
+    try:
+        header = parse_header(head)
+    except ValueError as error:
+        return f"has a damaged header: {error}"
+    if is_marked_corrupt(head):
+        return "was marked as corrupt by QEMU"
+    if base_path and header.backing_path != base_path:
+        return f"names {header.backing_path!r} as its image instead of {base_path!r}"
+    return ""
+
+
+async def _table_damage(path: Path, size: int) -> str:
+    sandbox = image_sandbox()
+    limits = Limits(
+        wall_seconds=TIMEOUT_SECONDS,
+        cpu_seconds=TIMEOUT_SECONDS,
+        memory_bytes=Limits().memory_bytes + size // _FILE_BYTES_PER_MEMORY_BYTE,
+    )
+    async with lent(path, sandbox) as fd:
+        # -U takes no lock, so a qemu-nbd that is reading the file is no obstacle.
+        arguments = ("check", "-q", "-U", lone_qcow2(fd))
+        try:
+            ended = await sandbox.run(QEMU_IMG, arguments, fds=(fd,), limits=limits)
+        except TimeoutError as error:
+            why = f"{QEMU_IMG} did not finish checking {path} within {TIMEOUT_SECONDS} s"
+            raise BlixardError(Code.UNAVAILABLE, why) from error
+        except OSError as error:
+            raise translate_os_error(error, f"starting {QEMU_IMG}") from error
+        return _verdict(ended, lone_qcow2(fd), fd_path(fd))
+
+
+def _verdict(ended: Ended, *file_names: str) -> str:
+    # Leaked clusters are normal after a crash and only waste space.
+    if ended.status in {_SOUND, _LEAKS}:
+        return ""
+    stderr = ended.errors.decode("utf-8", "replace").strip()
+    for name in file_names:
+        stderr = stderr.replace(name, "the file")
+    blames_file = f"{QEMU_IMG}:" in stderr and not any(
+        os.strerror(n) in stderr for n in _HOST_ERRORS
+    )
+    if ended.status == _CORRUPT or (ended.status == _INCOMPLETE and blames_file):
+        lines = stderr.splitlines() or ["no message"]
+        detail = next((line for line in lines if line.startswith("ERROR")), lines[-1])
+        return f"fails {QEMU_IMG} check ({detail[:_DETAIL_CHARACTERS]})"
+    raise failed(QEMU_IMG, ended.status, stderr)

@@ -1,0 +1,57 @@
+"""Names checkpoints and validates read requests for all backends."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import secrets
+from collections.abc import Mapping
+
+import msgspec
+
+from blixard.hypervisor.contract.checkpoints import READ_BYTES_MAX, DiskReader
+from blixard.model.boot_state import BootState
+from blixard.model.errors import BlixardError, Code
+
+_CHAIN = re.compile(r"[a-z0-9-]{1,40}")
+_CHECKPOINT = re.compile(r"([a-z0-9-]{1,40})\.[0-9a-f]{24}")
+
+
+class Taken(msgspec.Struct, frozen=True, kw_only=True):
+    """An implementation of blixard.hypervisor.contract.checkpoints.Reading."""
+
+    checkpoint: str
+    quiesced: bool
+    root: DiskReader
+    volumes: Mapping[str, DiskReader]
+    boot_state: BootState
+    wanted: asyncio.Event
+    freeze_problem: str = ""
+
+
+def check_chain(chain: str) -> str:
+    """Return `chain`. Raise INVALID_ARGUMENT unless it is a valid chain name."""
+    if not _CHAIN.fullmatch(chain):
+        message = f"{chain!r} is no name of a chain: use 1 to 40 of a-z, 0-9 and -"
+        raise BlixardError(Code.INVALID_ARGUMENT, message, field="chain")
+    return chain
+
+
+def check_part(offset: int, length: int, size_bytes: int, most: int = READ_BYTES_MAX) -> None:
+    """Raise INVALID_ARGUMENT for a range that is too long or lies outside the disk."""
+    if offset < 0 or not 0 <= length <= most or offset + length > size_bytes:
+        message = (
+            f"{length} bytes at {offset} are not in a disk of {size_bytes}, or more than {most}"
+        )
+        raise BlixardError(Code.INVALID_ARGUMENT, message, field="length")
+
+
+def new_checkpoint(chain: str) -> str:
+    """Return a new, unique checkpoint name in `chain`."""
+    return f"{chain}.{secrets.token_hex(12)}"
+
+
+def chain_of(checkpoint: str) -> str:
+    """Return a checkpoint's chain; '' for a name that Blixard did not generate."""
+    found = _CHECKPOINT.fullmatch(checkpoint)
+    return found[1] if found else ""

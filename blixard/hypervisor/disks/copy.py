@@ -1,0 +1,204 @@
+"""Copies a guest's disk for another guest: sparsely, in slices, and atomically."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import fcntl
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.contract.backend import Domain, Overlay, Proceed
+from blixard.hypervisor.host.files import (
+    PRIVATE_MODE,
+    commit_partial,
+    make_directory,
+    partial_path,
+    remove_directory,
+    translate_os_error,
+)
+from blixard.model.errors import BlixardError, Code
+
+SLICE_BYTES = 32 << 20
+"""The amount copied between two checks for cancellation."""
+_FICLONE = 0x40049409  # linux/fs.h: _IOW(0x94, 9, int)
+_NO_RANGE_COPY = frozenset({errno.EXDEV, errno.ENOSYS, errno.EOPNOTSUPP, errno.EINVAL})
+
+Inspect = Callable[[Overlay], bool]
+"""Returns whether the overlay's file exists; raises FAILED_PRECONDITION if it does not match."""
+
+
+IS_ON = "is on: stop it first"
+IS_SAVED = (
+    "was saved with its memory, which has what its disk still lacks: start it, shut it down, and "
+    "try again"
+)
+
+
+def not_to_copy(source: str, problem: str) -> BlixardError:
+    """Return the error for a domain whose disk cannot be copied because of `problem`."""
+    return BlixardError(
+        Code.FAILED_PRECONDITION, f"domain {source}, whose disk was to be copied, {problem}"
+    )
+
+
+async def copy_root_disk(
+    source: Path, domain: Domain, *, inspect: Inspect, proceed: Proceed
+) -> bool:
+    """Copy `source` to the root disk of `domain`, which is not defined yet.
+
+    An existing root disk counts as the copy, because the file gets its name only once it is
+    complete and durable. A directory created for a failed copy is removed.
+
+    Raises as `inspect` does, RESOURCE_EXHAUSTED if the disk is full, and CONFLICT if the source
+    changed during the copy.
+    """
+    if await asyncio.to_thread(inspect, domain.overlay):
+        return True
+    if not await asyncio.to_thread(inspect, replace(domain.overlay, path=str(source))):
+        raise BlixardError(Code.FAILED_PRECONDITION, f"the disk to copy, {source}, is missing")
+    directory = Path(domain.directory)
+    created, complete = False, False
+    try:
+        created = await in_thread(lambda: make_directory(directory))
+        complete = await copy_file(source, Path(domain.overlay.path), proceed)
+    except OSError as error:
+        raise translate_os_error(error, f"copying the disk {source}") from error
+    finally:
+        if created and not complete:
+            await in_thread(lambda: remove_directory(directory))
+    return complete
+
+
+async def copy_file(source: Path, target: Path, proceed: Proceed, *, quiet: bool = True) -> bool:
+    """Copy a file with DiskCopy. If `proceed` cancels, remove the copy and return False."""
+    copy = await in_thread(lambda: DiskCopy(source, target, quiet=quiet), undo=DiskCopy.discard)
+    try:
+        while await in_thread(copy.step):
+            if not await proceed(copy.done_bytes, copy.total_bytes):
+                return False
+        await in_thread(copy.finish)
+        return True
+    finally:
+        await in_thread(copy.discard)
+
+
+class DiskCopy:
+    """A copy in progress. Every method blocks and may raise OSError.
+
+    Uses a reflink, which takes no time or space, if the file system supports it. Otherwise the data
+    is copied and holes are preserved. Progress counts allocated bytes.
+
+    :param quiet: require that the source is not written. If False, only the parts of the source
+        that do not change are valid in the copy.
+    :raises BlixardError: RESOURCE_EXHAUSTED if the file system has too little free space.
+    """
+
+    def __init__(self, source: Path, target: Path, *, quiet: bool = True) -> None:
+        self._source, self._target, self._quiet = source, target, quiet
+        self._from = os.open(source, os.O_RDONLY | os.O_CLOEXEC)
+        try:
+            self._before = os.fstat(self._from)
+            partial = partial_path(target)
+            partial.unlink(missing_ok=True)
+            flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+            self._to = os.open(partial, flags, PRIVATE_MODE)
+        except BaseException:
+            os.close(self._from)
+            raise
+        self._offset = 0
+        self._data_end = 0
+        self._ranges = True
+        self.done_bytes = 0
+        self.total_bytes = min(self._before.st_size, self._before.st_blocks * 512)
+        try:
+            self._begin()
+        except BaseException:
+            self.discard()
+            raise
+
+    def _begin(self) -> None:
+        try:
+            fcntl.ioctl(self._to, _FICLONE, self._from)
+        except OSError:  # different file systems, or no reflink support
+            stats = os.fstatvfs(self._to)
+            free = stats.f_bavail * stats.f_frsize
+            if free < self.total_bytes:
+                raise BlixardError(
+                    Code.RESOURCE_EXHAUSTED,
+                    f"the copy of {self._source} takes {self.total_bytes} bytes; {free} are free "
+                    f"in {self._target.parent}",
+                ) from None
+            os.ftruncate(self._to, self._before.st_size)
+        else:
+            self._offset, self.done_bytes = self._before.st_size, self.total_bytes
+
+    def step(self) -> bool:
+        """Copy one slice, and return whether more remains."""
+        left = SLICE_BYTES
+        while left > 0 and self._offset < self._before.st_size:
+            if self._offset >= self._data_end and not self._find_data():
+                self._offset = self._before.st_size
+                break
+            count = self._copy(min(left, self._data_end - self._offset))
+            if not count:
+                raise self._changed()
+            self._offset += count
+            self.done_bytes += count
+            left -= count
+        return self._offset < self._before.st_size
+
+    def _find_data(self) -> bool:
+        """Seek to the next range of data. Return False if only a hole remains."""
+        try:
+            start = os.lseek(self._from, self._offset, os.SEEK_DATA)
+            end = os.lseek(self._from, start, os.SEEK_HOLE)
+        except OSError as error:
+            if error.errno == errno.ENXIO:
+                return False
+            raise
+        self._offset, self._data_end = start, min(end, self._before.st_size)
+        return start < self._data_end
+
+    def _copy(self, count: int) -> int:
+        at = self._offset
+        if self._ranges:
+            try:
+                return os.copy_file_range(self._from, self._to, count, at, at)
+            except OSError as error:
+                if error.errno not in _NO_RANGE_COPY:
+                    raise
+                self._ranges = False
+        return os.pwrite(self._to, os.pread(self._from, min(count, 1 << 20), at), at)
+
+    def finish(self) -> None:
+        """Commit the copy durably.
+
+        :raises BlixardError: CONFLICT if the source changed.
+        """
+        now = self._source.stat()
+        before = self._before
+        if self._quiet and (now.st_ino, now.st_size, now.st_mtime_ns) != (
+            before.st_ino,
+            before.st_size,
+            before.st_mtime_ns,
+        ):
+            raise self._changed()
+        commit_partial(self._target)
+
+    def discard(self) -> None:
+        """Close the files and remove an unfinished copy. Idempotent."""
+        if self._from >= 0:
+            partial_path(self._target).unlink(missing_ok=True)
+            os.close(self._to)
+            os.close(self._from)
+            self._from = self._to = -1
+
+    def _changed(self) -> BlixardError:
+        return BlixardError(
+            Code.CONFLICT, f"the disk {self._source} was written while it was copied: is its VM on?"
+        )

@@ -1,0 +1,181 @@
+"""Merges a disk and its backing chain into one image, using qemu-img in a sandbox."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import json
+import os
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.contract.backend import Proceed
+from blixard.hypervisor.disks.overlay import read_header
+from blixard.hypervisor.disks.qemu_img import lent
+from blixard.hypervisor.host.files import translate_os_error
+from blixard.model.errors import BlixardError, Code
+from blixard.security.sandbox import Ended, Limits, Sandbox, fd_path, image_sandbox
+
+QEMU_IMG = "qemu-img"
+POLL_SECONDS = 0.25
+CHAIN_MAX = 64
+_MESSAGE_CHARACTERS = 500
+_TABLES_BYTES = 1 << 30
+_SECONDS = 86_400  # only a backstop: `proceed` normally cancels the work
+_WORLD_READABLE = 0o004
+
+
+async def flatten(
+    source: Path,
+    size_bytes: int,
+    fd: int,
+    *,
+    proceed: Proceed,
+    format_: str = "qcow2",
+    own: bool = False,
+    to: str = "qcow2",
+) -> bool:
+    """Write a standalone image, qcow2 by default, to an empty file. Return False if cancelled.
+
+    The target is passed as a descriptor, so it may be an unnamed file that disappears with the
+    process. The source and its backing files are passed as descriptors too. qemu-img opens only
+    these files, each in an explicit format that is never probed.
+
+    :param source: a disk that is not being written.
+    :param size_bytes: the upper bound of the work, reported to `proceed` as the total.
+    :param own: the disk belongs to this node, so the sandbox user temporarily owns it. A foreign
+        domain's disk keeps its owner, because a crash would leave the wrong owner; only the
+        resource limits then apply.
+    :param to: the output format.
+    :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full; FAILED_PRECONDITION with
+        qemu-img's message, or if a file of the chain cannot be opened.
+    """
+    sandbox = image_sandbox() if own else Sandbox(None)
+    async with AsyncExitStack() as stack:
+        fds, image = await _chain(stack, source, format_, sandbox)
+        await stack.enter_async_context(_given(fd, sandbox))
+        arguments = ("convert", "-q", "-O", to, f"json:{json.dumps(image)}", fd_path(fd))
+        limits = Limits(
+            wall_seconds=_SECONDS,
+            cpu_seconds=_SECONDS,
+            file_bytes=size_bytes + size_bytes // 64 + _TABLES_BYTES,
+        )
+        # A plain create_task is safe here: every path awaits the task, so no failure is lost.
+        run = sandbox.run(QEMU_IMG, arguments, fds=(*fds, fd), limits=limits)
+        work = asyncio.get_running_loop().create_task(run)
+        try:
+            while not (await asyncio.wait({work}, timeout=POLL_SECONDS))[0]:
+                if not await proceed(os.fstat(fd).st_blocks * 512, size_bytes):
+                    return False
+            ended = await _outcome(work)
+        finally:
+            work.cancel()
+            await asyncio.wait({work})
+    if ended.status:
+        stderr = ended.errors.decode("utf-8", "replace")
+        raise _failed(ended.status, stderr.replace(fd_path(fds[0]), str(source)))
+    return True
+
+
+async def flatten_into(path: Path, source: Path, format_: str, size_bytes: int) -> None:
+    """Flatten one of this node's disks or images into a new file at `path`."""
+
+    async def proceed(_done_bytes: int, _total_bytes: int) -> bool:
+        return True
+
+    flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+    try:
+        fd = await in_thread(lambda: os.open(path, flags, 0o600), undo=os.close)
+    except OSError as error:
+        raise translate_os_error(error, f"creating {path}") from error
+    try:
+        await flatten(source, size_bytes, fd, proceed=proceed, format_=format_, own=True)
+    finally:
+        await in_thread(lambda: os.close(fd))
+
+
+async def _chain(
+    stack: AsyncExitStack, path: Path, format_: str, sandbox: Sandbox
+) -> tuple[tuple[int, ...], dict[str, object]]:
+    """Open a disk and its backing chain on `stack`. Return the descriptors and QEMU's options."""
+    fds: list[int] = []
+    formats: list[str] = []
+    while len(fds) < CHAIN_MAX:
+        fds.append(await stack.enter_async_context(_opened(path, sandbox)))
+        formats.append(format_)
+        opened = Path(f"/proc/self/fd/{fds[-1]}")
+        header = await in_thread(partial(read_header, opened)) if format_ == "qcow2" else None
+        if header is None or not header.backing_path:
+            image: dict[str, object] | None = None
+            for fd, driver in zip(reversed(fds), reversed(formats), strict=True):
+                file = {"driver": "file", "filename": fd_path(fd)}
+                above: dict[str, object] = {"driver": driver, "file": file}
+                if driver == "qcow2":
+                    above["backing"] = image
+                image = above
+            assert image is not None
+            return tuple(fds), image
+        path, format_ = path.parent / header.backing_path, header.backing_format
+        if format_ not in {"raw", "qcow2"}:
+            raise _unusable(path, f"has the format {format_ or 'unknown'}, which is not read")
+    raise _unusable(path, f"is based on more than {CHAIN_MAX} files")
+
+
+@asynccontextmanager
+async def _opened(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
+    flags = os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC
+    try:
+        fd = await in_thread(lambda: os.open(path, flags), undo=os.close)
+    except OSError as error:
+        raise translate_os_error(error, f"opening {path}") from error
+    try:
+        if sandbox.identity is None or os.fstat(fd).st_mode & _WORLD_READABLE:
+            yield fd
+        else:
+            async with lent(path, sandbox) as own:
+                yield own
+    finally:
+        await in_thread(lambda: os.close(fd))
+
+
+@asynccontextmanager
+async def _given(fd: int, sandbox: Sandbox) -> AsyncIterator[None]:
+    """Temporarily give the target file to the sandbox user, because qemu-img reopens it."""
+    if sandbox.identity is None:
+        yield
+        return
+    before, to = os.fstat(fd), sandbox.identity
+    await in_thread(lambda: os.fchown(fd, to.uid, to.gid))
+    try:
+        yield
+    finally:
+        await in_thread(lambda: os.fchown(fd, before.st_uid, before.st_gid))
+
+
+async def _outcome(work: asyncio.Task[Ended]) -> Ended:
+    try:
+        return await work
+    except FileNotFoundError as error:
+        message = f"{error.args[-1]} is not installed on this host"
+        raise BlixardError(Code.FAILED_PRECONDITION, message) from error
+    except TimeoutError as error:
+        raise BlixardError(
+            Code.UNAVAILABLE, f"{QEMU_IMG} did not finish within {_SECONDS} s"
+        ) from error
+
+
+def _unusable(path: Path, problem: str) -> BlixardError:
+    return BlixardError(Code.FAILED_PRECONDITION, f"{path} {problem}")
+
+
+def _failed(status: int, stderr: str) -> BlixardError:
+    message = " ".join(stderr.split())[-_MESSAGE_CHARACTERS:]
+    # qemu-img reports the cause only as strerror text.
+    full = any(os.strerror(number) in message for number in (errno.ENOSPC, errno.EDQUOT))
+    return BlixardError(
+        Code.RESOURCE_EXHAUSTED if full else Code.FAILED_PRECONDITION,
+        f"{QEMU_IMG} ended with status {status}: {message or 'no message'}",
+    )

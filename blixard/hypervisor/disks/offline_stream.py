@@ -1,0 +1,248 @@
+"""Transfers the files of a stopped VM to another host over one connected socket.
+
+The source sends a manifest (`Letter`), then each file without its holes. The target replies once it
+has accepted the files. The tunnel that carries the socket provides encryption and detects dead
+peers. Every function blocks; shut the socket down to abort a transfer.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import select
+import socket
+import struct
+import time
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+
+import msgspec
+
+from blixard.hypervisor.host.files import PRIVATE_MODE, fsync_path, translate_os_error
+from blixard.model.errors import BlixardError, Code
+
+LETTER_BYTES_MAX = 64 << 20
+SLICE_BYTES = 4 << 20
+"""The amount sent between two checks for cancellation."""
+_BUFFER_BYTES = 1 << 20
+_LENGTH = struct.Struct(">Q")
+_RUN = struct.Struct(">QQ")  # offset and length of data; length 0 ends the file
+_MIB = 1 << 20
+
+Going = Callable[[int, int], bool]
+"""Progress callback, given the bytes done and the total. False cancels the transfer."""
+
+
+class Packed(msgspec.Struct, frozen=True):
+    """A manifest entry: the name that both ends use for a file, and the file's size.
+
+    :param same_as: the name of an earlier entry of which this file is a hard link.
+    """
+
+    name: str
+    size_bytes: int
+    same_as: str = ""
+
+
+class Letter(msgspec.Struct, frozen=True, kw_only=True):
+    """The manifest of a transfer. `notes` is opaque data for the backend."""
+
+    files: tuple[Packed, ...]
+    notes: bytes = b""
+
+
+class _Answer(msgspec.Struct, frozen=True, kw_only=True):
+    """The target's reply. An empty `code` means that all files are stored durably."""
+
+    code: str = ""
+    message: str = ""
+
+
+def send(
+    way: socket.socket,
+    files: Mapping[str, Path],
+    notes: bytes,
+    *,
+    going: Going,
+    bytes_per_second: int = 0,
+) -> bool:
+    """Send files and wait for the target's reply. Return False if `going` cancelled.
+
+    :raises BlixardError: UNAVAILABLE if the connection is lost, or the target's error.
+    """
+    letter = Letter(files=_packed(files), notes=notes)
+    unique_files = [packed for packed in letter.files if not packed.same_as]
+    total = sum(_allocated(files[packed.name]) for packed in unique_files)
+    done, begun = 0, time.monotonic()
+    try:
+        _put(way, msgspec.msgpack.encode(letter))
+        for packed in unique_files:
+            with files[packed.name].open("rb") as file:
+                for offset, length in _slices(file.fileno(), packed.size_bytes):
+                    if not going(done, max(total, done)):
+                        return False
+                    if _is_answered(way):  # an early reply is an error
+                        return _heed(way)
+                    way.sendall(_RUN.pack(offset, length))
+                    _send_run(way, file.fileno(), offset, length)
+                    done += length
+                    if bytes_per_second:
+                        time.sleep(max(0.0, begun + done / bytes_per_second - time.monotonic()))
+            way.sendall(_RUN.pack(0, 0))
+        return _heed(way) and going(done, done)
+    except (OSError, EOFError, msgspec.MsgspecError) as error:
+        raise _cut(error) from error
+
+
+def take(way: socket.socket, place: Callable[[str], Path]) -> Letter:
+    """Receive files and store them durably. The source then waits for `answer`.
+
+    :param place: returns the path for a file name; raises BlixardError for an unexpected name.
+    :raises BlixardError: if the transfer is incomplete.
+    """
+    try:
+        letter = msgspec.msgpack.decode(_get(way), type=Letter)
+        for packed in letter.files:
+            if packed.same_as:
+                _link(place(packed.same_as), place(packed.name))
+            else:
+                _write(way, place(packed.name), packed.size_bytes)
+    except (OSError, EOFError, msgspec.MsgspecError) as error:
+        raise _cut(error) from error
+    return letter
+
+
+def answer(way: socket.socket, problem: BlixardError | None) -> None:
+    """Send the result to the source, and wait until the source disconnects."""
+    reply = _Answer()
+    if problem is not None:
+        reply = _Answer(code=problem.code.value, message=problem.message)
+    try:
+        _put(way, msgspec.msgpack.encode(reply))
+        while way.recv(_BUFFER_BYTES):
+            pass  # discard data that was already in flight
+    except OSError as error:
+        raise _cut(error) from error
+
+
+def _is_answered(way: socket.socket) -> bool:
+    poll = select.poll()
+    poll.register(way, select.POLLIN)
+    return bool(poll.poll(0))
+
+
+def _heed(way: socket.socket) -> bool:
+    reply = msgspec.msgpack.decode(_get(way), type=_Answer)
+    if reply.code:
+        raise BlixardError(Code(reply.code), f"the target says: {reply.message}")
+    return True
+
+
+def _packed(files: Mapping[str, Path]) -> tuple[Packed, ...]:
+    known: dict[tuple[int, int], str] = {}
+    packed = []
+    for name, path in files.items():
+        found = path.stat()
+        first = known.setdefault((found.st_dev, found.st_ino), name)
+        packed.append(Packed(name, found.st_size, "" if first == name else first))
+    return tuple(packed)
+
+
+def _link(file: Path, other: Path) -> None:
+    try:
+        other.unlink(missing_ok=True)
+        os.link(file, other)
+    except OSError as error:
+        raise translate_os_error(error, f"linking {other}") from error
+
+
+def _write(way: socket.socket, path: Path, size_bytes: int) -> None:
+    """Receive one file. Translate disk errors, so they do not look like a lost connection."""
+    buffer = memoryview(bytearray(_BUFFER_BYTES))
+    try:
+        path.unlink(missing_ok=True)
+        fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, PRIVATE_MODE)
+    except OSError as error:
+        raise translate_os_error(error, f"making {path}") from error
+    try:
+        os.ftruncate(fd, size_bytes)
+        while True:
+            offset, left = _RUN.unpack(_exactly(way, _RUN.size))
+            if not left:
+                break
+            if offset + left > size_bytes:
+                raise BlixardError(Code.INVALID_ARGUMENT, f"{path.name} is longer than was said")
+            while left:
+                count = way.recv_into(buffer, min(left, len(buffer)))
+                if not count:
+                    raise EOFError("in the middle of a file")
+                _pwrite(fd, buffer[:count], offset, path)
+                offset, left = offset + count, left - count
+        os.fsync(fd)
+        fsync_path(path.parent)
+    finally:
+        os.close(fd)
+
+
+def _pwrite(fd: int, data: memoryview, offset: int, path: Path) -> None:
+    try:
+        while data:
+            written = os.pwrite(fd, data, offset)
+            data, offset = data[written:], offset + written
+    except OSError as error:
+        raise translate_os_error(error, f"writing {path}") from error
+
+
+def _slices(fd: int, size_bytes: int) -> Iterator[tuple[int, int]]:
+    """Yield the offset and length of a file's data ranges, each at most SLICE_BYTES long."""
+    end = 0
+    while end < size_bytes:
+        try:
+            start = os.lseek(fd, end, os.SEEK_DATA)
+        except OSError as error:
+            if error.errno == errno.ENXIO:
+                return  # only a hole is left
+            raise
+        end = min(os.lseek(fd, start, os.SEEK_HOLE), size_bytes)
+        for offset in range(start, end, SLICE_BYTES):
+            yield offset, min(SLICE_BYTES, end - offset)
+
+
+def _send_run(way: socket.socket, fd: int, offset: int, length: int) -> None:
+    while length:
+        count = os.sendfile(way.fileno(), fd, offset, length)
+        if not count:
+            raise EOFError("a file became shorter while it was sent")
+        offset, length = offset + count, length - count
+
+
+def _put(way: socket.socket, message: bytes) -> None:
+    way.sendall(_LENGTH.pack(len(message)) + message)
+
+
+def _get(way: socket.socket) -> bytes:
+    (length,) = _LENGTH.unpack(_exactly(way, _LENGTH.size))
+    if length > LETTER_BYTES_MAX:
+        raise EOFError(f"a letter of {length} bytes")
+    return _exactly(way, length)
+
+
+def _exactly(way: socket.socket, count: int) -> bytes:
+    data = bytearray()
+    while len(data) < count:
+        part = way.recv(min(count - len(data), _BUFFER_BYTES))
+        if not part:
+            raise EOFError("the other end has hung up")
+        data += part
+    return bytes(data)
+
+
+def _allocated(path: Path) -> int:
+    found = path.stat()
+    return min(found.st_size, found.st_blocks * 512)
+
+
+def _cut(error: Exception) -> BlixardError:
+    return BlixardError(
+        Code.UNAVAILABLE, f"the files did not get through: {error}", retry_after=1.0
+    )

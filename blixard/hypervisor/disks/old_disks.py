@@ -1,0 +1,75 @@
+"""Sets aside the disks that a VM left on this host when it failed over. Every function blocks.
+
+Nothing is copied. Each disk is renamed within its own directory tree, which may be a separate file
+system.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from blixard.hypervisor.host.files import (
+    fsync_path,
+    make_directory,
+    remove_directory,
+    translate_os_error,
+)
+from blixard.hypervisor.host.layout import Layout
+
+_BLOCK = 512  # the unit of st_blocks, whatever the file system's is
+
+
+class Kept(NamedTuple):
+    """The paths of the kept disks, and the space used by all files in their directories."""
+
+    paths: tuple[str, ...]
+    size_bytes: int
+
+
+def set_aside(layout: Layout, key: str, uuid: str, volumes: Mapping[str, str]) -> Kept:
+    """Durably set the disks aside. Safe to repeat after a crash. Without a disk, keep nothing.
+
+    :param volumes: the name of each volume, by UUID.
+    """
+    vm_directory, volume_directory = layout.old_disk(key)
+    with _errors("setting old disks aside"):
+        _rename(layout.vm(uuid).directory, vm_directory)
+        for volume, name in volumes.items():
+            if layout.volume(volume).exists():
+                make_directory(volume_directory)
+                _rename(layout.volume(volume), volume_directory / f"{name}.qcow2")
+        files = [*sorted(vm_directory.glob("*")), *sorted(volume_directory.glob("*"))]
+        paths = tuple(str(path) for path in files if path.suffix == ".qcow2")
+        if not paths:
+            remove(layout, key)
+            return Kept((), 0)
+        return Kept(paths, sum(path.lstat().st_blocks for path in files) * _BLOCK)
+
+
+def remove(layout: Layout, key: str) -> None:
+    """Durably remove the disks that were set aside under `key`, if any."""
+    with _errors("removing old disks"):
+        for directory in layout.old_disk(key):
+            remove_directory(directory)
+
+
+def _rename(source: Path, place: Path) -> None:
+    """Rename without overwriting; rename(2) protects only non-empty directories."""
+    if source.exists():
+        if place.exists():
+            raise FileExistsError(0, "something is in the way:", str(place))
+        source.rename(place)
+    for directory in {source.parent, place.parent}:
+        if directory.exists():
+            fsync_path(directory)
+
+
+@contextmanager
+def _errors(doing: str) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise translate_os_error(error, doing) from error

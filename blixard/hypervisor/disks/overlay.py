@@ -1,0 +1,160 @@
+"""Creates and grows a domain's root disk: a qcow2 overlay on a cached base image.
+
+The backing format is always written into the overlay. Otherwise QEMU would probe the base, and a
+guest that can write the first bytes of a raw base could make QEMU open any file.
+
+qemu-img opens only the overlay, so this module checks the base itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from blixard.hypervisor.contract.backend import Overlay
+from blixard.hypervisor.disks import saved_memory
+from blixard.hypervisor.disks.qcow2 import HEADER_READ_BYTES, Qcow2Header, parse_header
+from blixard.hypervisor.disks.qemu_img import (
+    QEMU_IMG,
+    TIMEOUT_SECONDS,
+    create_qcow2,
+    resize_qcow2,
+    write_qcow2,
+)
+from blixard.hypervisor.host.files import commit_partial, fsync_path, partial_path
+from blixard.model.errors import BlixardError, Code
+from blixard.security.sandbox import Sandbox
+
+
+async def ensure_overlay(
+    overlay: Overlay,
+    *,
+    program: str = QEMU_IMG,
+    timeout_seconds: float = TIMEOUT_SECONDS,
+    sandbox: Sandbox | None = None,
+) -> bool:
+    """Create the overlay unless it exists. Return True if it was created.
+
+    The file appears atomically, is readable only by its owner, and is durable on return. An
+    existing overlay holds guest data and is never replaced, even if it is smaller than requested.
+
+    Raises FAILED_PRECONDITION if the base is missing, malformed or larger than the overlay, or if
+    an existing overlay is larger or has another base or base format. Raises RESOURCE_EXHAUSTED if
+    the disk is full, and UNAVAILABLE if qemu-img times out.
+    """
+    if await asyncio.to_thread(inspect_overlay, overlay):
+        return False
+    path = Path(overlay.path)
+    partial = partial_path(path)
+    try:
+        # -u: do not open the base. It is untrusted, and check_base has already checked it.
+        base = ("-u", "-F", overlay.base_format, "-b", overlay.base_path)
+        await create_qcow2(
+            partial,
+            overlay.size_bytes,
+            *base,
+            program=program,
+            timeout_seconds=timeout_seconds,
+            sandbox=sandbox,
+        )
+        await asyncio.to_thread(commit_partial, path)
+    except BaseException:
+        await asyncio.to_thread(partial.unlink, missing_ok=True)
+        raise
+    return True
+
+
+def inspect_overlay(overlay: Overlay) -> bool:
+    """Return whether the overlay exists. Raises FAILED_PRECONDITION like `ensure_overlay`."""
+    check_base(overlay)
+    existing = read_header(Path(overlay.path))
+    if existing is not None:
+        check_existing(overlay, existing)
+    return existing is not None
+
+
+async def grow_overlay(
+    path: Path,
+    size_bytes: int,
+    *,
+    program: str = QEMU_IMG,
+    timeout_seconds: float = TIMEOUT_SECONDS,
+    sandbox: Sandbox | None = None,
+) -> None:
+    """Durably grow the overlay of a stopped guest to `size_bytes`.
+
+    QEMU enlarges its tables first and writes the size into the header last, so whatever ends it
+    early leaves an image of the old size.
+
+    Raises RESOURCE_EXHAUSTED when the disk is full, UNAVAILABLE when qemu-img did not finish in
+    time or another process uses the image.
+    """
+    if commands := await asyncio.to_thread(saved_memory.erase_commands, path):
+        await write_qcow2(path, commands, sandbox=sandbox)
+    await resize_qcow2(
+        path, size_bytes, program=program, timeout_seconds=timeout_seconds, sandbox=sandbox
+    )
+    await asyncio.to_thread(fsync_path, path)
+
+
+def read_header(path: Path) -> Qcow2Header | None:
+    """Return the qcow2 header of a file; None if the file does not exist.
+
+    Raises FAILED_PRECONDITION if the file is not a qcow2 image.
+    """
+    try:
+        with path.open("rb") as file:
+            return parse_header(file.read(HEADER_READ_BYTES))
+    except FileNotFoundError:
+        return None
+    except ValueError as error:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION, f"{path} is damaged or not a disk of ours: {error}"
+        ) from error
+
+
+def check_base(overlay: Overlay) -> None:
+    """Raise FAILED_PRECONDITION unless the base is standalone and no larger than the overlay."""
+    base = Path(overlay.base_path)
+    if not base.is_file():
+        raise _unusable(overlay, "is missing or not a regular file")
+    if overlay.base_format == "raw":
+        size = base.stat().st_size
+    else:
+        header = read_header(base)
+        if header is None:
+            raise _unusable(overlay, "is missing")
+        if header.backing_path:
+            raise _unusable(overlay, f"has a backing file of its own, {header.backing_path!r}")
+        size = header.size_bytes
+    if size > overlay.size_bytes:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{overlay.size_bytes} bytes is smaller than its base image of {size} bytes",
+            field="overlay.size_bytes",
+        )
+
+
+def check_existing(overlay: Overlay, header: Qcow2Header) -> None:
+    """Raise FAILED_PRECONDITION unless the existing file matches `overlay`."""
+    # A smaller overlay is accepted, because it is about to be grown.
+    size_bytes = max(header.size_bytes, overlay.size_bytes)
+    for field, found, wanted in (
+        ("base_path", header.backing_path, overlay.base_path),
+        ("base_format", header.backing_format, overlay.base_format),
+        ("size_bytes", size_bytes, overlay.size_bytes),
+    ):
+        if found != wanted:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"the disk {overlay.path} was made with {found!r}, not {wanted!r}",
+                field=f"overlay.{field}",
+            )
+
+
+def _unusable(overlay: Overlay, problem: str) -> BlixardError:
+    return BlixardError(
+        Code.FAILED_PRECONDITION,
+        f"the base image {overlay.base_path} {problem}",
+        field="overlay.base_path",
+    )

@@ -1,0 +1,56 @@
+"""Provides a file that is written first and gets its name later. Every method blocks."""
+
+from __future__ import annotations
+
+import errno
+import os
+from pathlib import Path
+
+from blixard.hypervisor.host.files import (
+    PRIVATE_MODE,
+    commit_partial,
+    fsync_path,
+    make_directory,
+    partial_path,
+)
+
+
+class PendingFile:
+    """A file that is unnamed until `publish`, and so disappears if the process exits first.
+
+    File systems without O_TMPFILE (NFS) get a partial file instead. Methods raise OSError.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._nameless = True
+        make_directory(path.parent)
+        try:
+            self.fd = os.open(path.parent, os.O_TMPFILE | os.O_RDWR | os.O_CLOEXEC, PRIVATE_MODE)
+        except OSError as error:
+            if error.errno not in {errno.EOPNOTSUPP, errno.EISDIR}:
+                raise
+            self._nameless = False
+            flags = os.O_CREAT | os.O_EXCL | os.O_RDWR | os.O_CLOEXEC
+            self.fd = os.open(partial_path(path), flags, PRIVATE_MODE)
+
+    def flush(self) -> None:
+        """Make the content durable, which may take long."""
+        os.fsync(self.fd)
+
+    def publish(self) -> None:
+        """Durably link the file at its path. Call `flush` first."""
+        if not self._nameless:
+            commit_partial(self.path)
+            return
+        directory = os.open(self.path.parent, os.O_RDONLY | os.O_CLOEXEC)
+        try:  # with a dir_fd Python calls linkat(2); link(2) would not follow the /proc link
+            os.link(f"/proc/self/fd/{self.fd}", self.path.name, dst_dir_fd=directory)
+        finally:
+            os.close(directory)
+        fsync_path(self.path.parent)
+
+    def close(self) -> None:
+        """Close the file, discarding it unless it was published."""
+        os.close(self.fd)
+        partial_path(self.path).unlink(missing_ok=True)

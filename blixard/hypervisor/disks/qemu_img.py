@@ -1,0 +1,211 @@
+"""Runs qemu-img in a sandbox on a file that is passed by descriptor."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.host.files import PRIVATE_MODE, translate_os_error
+from blixard.model.errors import BlixardError, Code
+from blixard.security.sandbox import Limits, Sandbox, fd_path, image_sandbox
+
+QEMU_IMG = "qemu-img"
+TIMEOUT_SECONDS = 60.0
+METADATA_BYTES = 1 << 30
+"""The most that creating or growing a disk may add to its file.
+
+Only tables are added. The largest, the L1 table, has 256 KiB for a 16 TiB disk (QEMU,
+docs/interop/qcow2.txt).
+"""
+
+_COMMANDS_PER_RUN = 16
+"""Keeps a run of qemu-io within the limits for time and file growth."""
+_MESSAGE_CHARACTERS = 500
+_LOCKED = "Is another process using the image"
+
+
+async def create_qcow2(
+    path: Path,
+    size_bytes: int,
+    *options: str,
+    program: str = QEMU_IMG,
+    timeout_seconds: float = TIMEOUT_SECONDS,
+    sandbox: Sandbox | None = None,
+) -> None:
+    """Create an image that only its owner can access, replacing any existing file.
+
+    :param options: arguments for ``qemu-img create``. With a base image, include ``-u``, because
+        the sandbox cannot reach the base.
+    :raises BlixardError: as `run_on`.
+    :raises OSError: if the file cannot be created.
+    """
+    sandbox = sandbox or image_sandbox()
+    await in_thread(lambda: _make_empty(path))
+    async with lent(path, sandbox) as fd:
+        arguments = ("create", "-q", "-f", "qcow2", *options, fd_path(fd), str(size_bytes))
+        await run_on(path, fd, arguments, sandbox, program, timeout_seconds)
+
+
+async def create_qcow2_in(fd: int, path: Path, size_bytes: int) -> None:
+    """Create an image in a new, open file. The sandbox user owns the file afterwards."""
+    sandbox = image_sandbox()
+    await in_thread(lambda: _lend(fd, sandbox))
+    arguments = ("create", "-q", "-f", "qcow2", fd_path(fd), str(size_bytes))
+    await run_on(path, fd, arguments, sandbox, QEMU_IMG, TIMEOUT_SECONDS)
+
+
+async def resize_qcow2(
+    path: Path,
+    size_bytes: int,
+    *,
+    program: str = QEMU_IMG,
+    timeout_seconds: float = TIMEOUT_SECONDS,
+    sandbox: Sandbox | None = None,
+) -> None:
+    """Grow an image without opening any file that its header names.
+
+    :raises BlixardError: as `run_on`, and as `lent`.
+    """
+    sandbox = sandbox or image_sandbox()
+    async with lent(path, sandbox) as fd:
+        arguments = ("resize", "-q", lone_qcow2(fd), str(size_bytes))
+        await run_on(path, fd, arguments, sandbox, program, timeout_seconds)
+
+
+async def write_qcow2(path: Path, commands: list[str], *, sandbox: Sandbox | None = None) -> None:
+    """Run qemu-io commands that write at most 16 MiB each, without opening backing files.
+
+    :raises BlixardError: as `run_on`, and as `lent`.
+    """
+    sandbox = sandbox or image_sandbox()
+    async with lent(path, sandbox) as fd:
+        for first in range(0, len(commands), _COMMANDS_PER_RUN):
+            batch = commands[first : first + _COMMANDS_PER_RUN]
+            arguments = (
+                *(f"--cmd={command}" for command in batch),
+                "-t",
+                "writeback",
+                lone_qcow2(fd),
+            )
+            await run_on(path, fd, arguments, sandbox, "qemu-io", TIMEOUT_SECONDS)
+
+
+async def rebase_qcow2(
+    path: Path,
+    base_path: str,
+    base_format: str,
+    *,
+    program: str = QEMU_IMG,
+    timeout_seconds: float = TIMEOUT_SECONDS,
+    sandbox: Sandbox | None = None,
+) -> None:
+    """Update the path of the base image in an image's header, without opening the base.
+
+    Raises as `run_on`.
+    """
+    sandbox = sandbox or image_sandbox()
+    async with lent(path, sandbox) as fd:
+        base = ("-u", "-F", base_format, "-b", base_path)
+        arguments = ("rebase", "-q", "-f", "qcow2", *base, fd_path(fd))
+        await run_on(path, fd, arguments, sandbox, program, timeout_seconds)
+
+
+def _make_empty(path: Path) -> None:
+    path.unlink(missing_ok=True)
+    os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, PRIVATE_MODE))
+
+
+@asynccontextmanager
+async def lent(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
+    """Open a file and make the sandbox user its owner for the duration of the context.
+
+    QEMU reopens /dev/fd/N, which needs permission on the file but not on its directory. After a
+    crash the sandbox user still owns the file, but cannot list its directory. libvirt resets the
+    owner when the guest starts, and so does the next call of this function.
+
+    Raises FAILED_PRECONDITION if the file cannot be opened.
+    """
+    flags = os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+    try:
+        fd = await in_thread(lambda: os.open(path, flags), undo=os.close)
+    except OSError as error:
+        raise translate_os_error(error, f"opening {path}") from error
+    try:
+        before = os.fstat(fd)
+        await in_thread(lambda: _lend(fd, sandbox))
+        try:
+            yield fd
+        finally:
+            await in_thread(lambda: _take_back(fd, before, sandbox))
+    finally:
+        await in_thread(lambda: os.close(fd))
+
+
+def _lend(fd: int, sandbox: Sandbox) -> None:
+    if sandbox.identity is not None:
+        os.fchown(fd, sandbox.identity.uid, sandbox.identity.gid)
+        os.fchmod(fd, PRIVATE_MODE)
+
+
+def _take_back(fd: int, before: os.stat_result, sandbox: Sandbox) -> None:
+    if sandbox.identity is not None:
+        left_by_crash = before.st_uid == sandbox.identity.uid
+        uid = os.geteuid() if left_by_crash else before.st_uid
+        os.fchown(fd, uid, os.getegid() if left_by_crash else before.st_gid)
+    os.fchmod(fd, PRIVATE_MODE)
+
+
+def lone_qcow2(fd: int) -> str:
+    """Return a QEMU file name that opens `fd` as qcow2 and ignores its backing file."""
+    file = {"driver": "file", "filename": fd_path(fd)}
+    return "json:" + json.dumps({"driver": "qcow2", "backing": None, "file": file})
+
+
+async def run_on(
+    path: Path,
+    fd: int,
+    arguments: tuple[str, ...],
+    sandbox: Sandbox,
+    program: str,
+    timeout_seconds: float,
+) -> None:
+    """Run qemu-img with one descriptor.
+
+    Raises FAILED_PRECONDITION when it fails or is not installed, RESOURCE_EXHAUSTED when the disk
+    is full, UNAVAILABLE when it did not finish in time or another process uses the file.
+    """
+    limits = Limits(
+        wall_seconds=timeout_seconds,
+        cpu_seconds=int(TIMEOUT_SECONDS),
+        file_bytes=os.fstat(fd).st_size + METADATA_BYTES,
+    )
+    try:
+        ended = await sandbox.run(program, arguments, fds=(fd,), limits=limits)
+    except FileNotFoundError as error:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION, f"{error.args[-1]} is not installed on this host"
+        ) from error
+    except TimeoutError as error:
+        raise BlixardError(
+            Code.UNAVAILABLE, f"{program} did not finish within {timeout_seconds:g} s"
+        ) from error
+    if ended.status != 0:
+        stderr = ended.errors.decode("utf-8", "replace").replace(fd_path(fd), str(path))
+        raise failed(program, ended.status, stderr)
+
+
+def failed(program: str, status: int, stderr: str) -> BlixardError:
+    """Return the error for a run that ended with this status and error output."""
+    message = " ".join(stderr.split())[-_MESSAGE_CHARACTERS:]
+    # qemu-img reports the cause only as strerror text.
+    full = any(os.strerror(number) in message for number in (errno.ENOSPC, errno.EDQUOT))
+    code = Code.RESOURCE_EXHAUSTED if full else Code.FAILED_PRECONDITION
+    return BlixardError(
+        Code.UNAVAILABLE if _LOCKED in message else code,
+        f"{program} ended with status {status}: {message or 'no message'}",
+    )

@@ -1,0 +1,101 @@
+"""Stages the files of a VM that is being restored. Every function blocks.
+
+The staging directory is next to the VM directories, so one rename turns it into the VM's directory.
+Volumes may be on another file system, so they are written next to their final paths. They are
+renamed before the VM is recorded, so that no worker finds a volume without its file. An empty
+marker file per volume in the staging directory allows cleanup if the VM is never created.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection
+from pathlib import Path
+
+from blixard.hypervisor.disks.volume_files import remove_volume
+from blixard.hypervisor.host.files import (
+    commit_partial,
+    fsync_path,
+    make_directory,
+    partial_path,
+    remove_directory,
+    write_private,
+)
+from blixard.hypervisor.host.layout import Layout, VmFiles
+
+STALE_SECONDS = 600.0
+"""The age after which a proposed command can no longer be applied."""
+_PREFIX, _VOLUME, _MARK = "restoring-", "volume-", "restored"
+
+
+class Staging:
+    """The staging directory of one restore, which need not exist.
+
+    :param vms: the parent of all VM directories.
+    """
+
+    def __init__(self, vms: Path, id_: str) -> None:
+        self.id = id_
+        self.files = VmFiles(vms / f"{_PREFIX}{id_}")
+        self._layout = Layout(vms.parent)
+
+    def add_volume(self, uuid: str) -> Path:
+        """Record a volume, and return the path to write it to."""
+        write_private(self._note(uuid), b"")
+        make_directory(self._layout.volumes)
+        return partial_path(self._layout.volume(uuid))
+
+    def make(self) -> None:
+        """Create the staging directory."""
+        make_directory(self.files.directory)
+
+    def finish(self) -> None:
+        """Rename the volumes into place and mark the staging directory as complete."""
+        for uuid in self._volumes(self.files):
+            commit_partial(self._layout.volume(uuid))
+        write_private(self.files.directory / _MARK, self.id.encode())
+
+    def discard(self, known: Collection[str] = ()) -> None:
+        """Remove all staged files, except the volumes whose UUIDs are in `known`."""
+        for uuid in self._volumes(self.files):
+            if uuid not in known:
+                remove_volume(self._layout.volume(uuid))
+        remove_directory(self.files.directory)
+
+    def is_waiting(self) -> bool:
+        """Return whether the files are complete but not yet handed over to the VM."""
+        return (self.files.directory / _MARK).exists()
+
+    def hand_over(self, to: VmFiles) -> None:
+        """Rename the staging directory to the directory of a VM that has no files yet."""
+        for uuid in self._volumes(self.files):
+            self._note(uuid).unlink()
+        self.files.directory.rename(to.directory)
+        fsync_path(to.directory.parent)
+
+    def was_handed_over(self, to: VmFiles) -> bool:
+        """Return whether the VM's directory came from this restore."""
+        mark = to.directory / _MARK
+        return mark.exists() and mark.read_bytes() == self.id.encode()
+
+    def _note(self, uuid: str) -> Path:
+        return self.files.directory / f"{_VOLUME}{uuid}.qcow2"
+
+    @staticmethod
+    def _volumes(files: VmFiles) -> list[str]:
+        found = files.directory.glob(f"{_VOLUME}*.qcow2")
+        return [path.stem.removeprefix(_VOLUME) for path in found]
+
+
+def stale(vms: Path) -> list[Staging]:
+    """Return staging directories that are incomplete or old. Some may still be written to."""
+    found = []
+    for path in vms.glob(f"{_PREFIX}*"):
+        try:
+            # Without the marker, no command was proposed.
+            age = time.time() - (path / _MARK).stat().st_mtime
+        except FileNotFoundError:
+            age = STALE_SECONDS
+        if age >= STALE_SECONDS:
+            found.append(Staging(vms, path.name.removeprefix(_PREFIX)))
+    return found

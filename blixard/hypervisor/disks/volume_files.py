@@ -1,0 +1,93 @@
+"""Creates, measures and removes volumes, which are standalone qcow2 files."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from pathlib import Path
+
+from blixard.hypervisor.disks.overlay import read_header
+from blixard.hypervisor.disks.qemu_img import QEMU_IMG, TIMEOUT_SECONDS, create_qcow2
+from blixard.hypervisor.host.files import (
+    commit_partial,
+    fsync_path,
+    make_directory,
+    partial_path,
+    translate_os_error,
+)
+from blixard.model.errors import BlixardError, Code
+from blixard.security.sandbox import Sandbox
+
+
+async def create_volume(
+    path: Path,
+    size_bytes: int,
+    *,
+    program: str = QEMU_IMG,
+    timeout_seconds: float = TIMEOUT_SECONDS,
+    sandbox: Sandbox | None = None,
+) -> None:
+    """Create a sparse volume in which only the tables are allocated.
+
+    See blixard.hypervisor.contract.volumes.
+
+    Raises UNAVAILABLE when qemu-img did not finish in time.
+    """
+    partial = partial_path(path)
+    try:
+        await asyncio.to_thread(make_directory, path.parent)
+        if await asyncio.to_thread(os.path.lexists, path):
+            return
+        try:
+            await create_qcow2(
+                partial,
+                size_bytes,
+                program=program,
+                timeout_seconds=timeout_seconds,
+                sandbox=sandbox,
+            )
+            await asyncio.to_thread(commit_partial, path)
+        except BaseException:
+            await asyncio.to_thread(partial.unlink, missing_ok=True)
+            raise
+    except OSError as error:
+        raise translate_os_error(error, f"making the volume {path}") from error
+
+
+def volume_size(path: Path) -> int | None:
+    """Return the virtual size in bytes; None if the file does not exist. Blocks.
+
+    Raises FAILED_PRECONDITION if the file is not qcow2 or has a backing file. Blixard never creates
+    such a volume, and a guest must not see the backing file's content.
+    """
+    try:
+        header = read_header(path)
+    except OSError as error:
+        raise translate_os_error(error, f"reading the volume {path}") from error
+    if header is None:
+        return None
+    if header.backing_path:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{path} is not a volume of ours: it is built on {header.backing_path!r}",
+        )
+    return header.size_bytes
+
+
+def usable_size(path: Path) -> int:
+    """Return the size like volume_size, but raise FAILED_PRECONDITION for a missing file."""
+    size = volume_size(path)
+    if size is None:
+        raise BlixardError(Code.FAILED_PRECONDITION, f"the volume's file {path} is missing")
+    return size
+
+
+def remove_volume(path: Path) -> None:
+    """Remove the volume's file and any partial file from an interrupted creation. Blocks."""
+    try:
+        for file in (path, partial_path(path)):
+            file.unlink(missing_ok=True)
+        if path.parent.is_dir():
+            fsync_path(path.parent)
+    except OSError as error:
+        raise translate_os_error(error, f"removing the volume {path}") from error

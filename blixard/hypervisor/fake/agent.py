@@ -1,0 +1,279 @@
+"""Simulates a guest agent that supports a few programs and keeps the guest's files in memory.
+
+The files represent the guest's disk. They survive a guest reboot but not a daemon restart.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import io
+import posixpath
+import shlex
+import tarfile
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+from typing import NamedTuple
+
+from blixard.hypervisor.contract.agent import (
+    OUTPUT_BYTES_MAX,
+    GuestCommand,
+    GuestExit,
+    GuestFile,
+    GuestOutput,
+    no_directory,
+)
+from blixard.hypervisor.qga.link import not_connected, not_running
+from blixard.model.errors import BlixardError, Code
+
+ENVIRONMENT = {"PATH": "/usr/bin:/bin", "HOME": "/root"}
+PIECE_BYTES = 64 * 1024
+
+_DIRECTORIES = {"/", "/bin", "/dev", "/etc", "/root", "/tmp", "/usr", "/var"}  # noqa: S108
+_SPECIAL = {"/dev/null", "/dev/zero"}
+
+
+class _File(NamedTuple):
+    content: bytes
+    mode: int
+    kind: bytes = tarfile.REGTYPE
+    link: str = ""
+
+
+class FakeAgents:
+    """The guest agents of all fake domains, by UUID. Implements `GuestAgents`.
+
+    :param check: returns the VM's name, or raises if its guest agent is unavailable.
+    """
+
+    def __init__(self, check: Callable[[str], str]) -> None:
+        self._check = check
+        self._files: dict[str, dict[str, _File]] = {}
+
+    def forget(self, uuid: str) -> None:
+        """Delete the files of a removed domain."""
+        self._files.pop(uuid, None)
+
+    async def run_in_guest(
+        self, uuid: str, command: GuestCommand
+    ) -> AsyncGenerator[GuestOutput | GuestExit, None]:
+        """See GuestAgents."""
+        name = self._check(uuid)
+        program = _PROGRAMS.get(posixpath.basename(command.argv[0]))
+        if program is None:
+            raise BlixardError(
+                Code.NOT_FOUND, f"VM {name} has no program {command.argv[0]!r}", field="command"
+            )
+        loop = asyncio.get_running_loop()
+        until = loop.time() + command.timeout_seconds
+        printed = {"stdout": 0, "stderr": 0}
+        for step in program(command):
+            self._check(uuid)
+            if isinstance(step, float):
+                await asyncio.sleep(max(0.0, min(step, until - loop.time())))
+            elif isinstance(step, GuestExit):
+                yield step
+                return
+            else:
+                yield step
+                await asyncio.sleep(0)
+                printed["stdout"] += len(step.stdout)
+                printed["stderr"] += len(step.stderr)
+            if max(printed.values()) > OUTPUT_BYTES_MAX:
+                yield GuestExit(signal=9, truncated=True)
+                return
+            if loop.time() >= until:
+                raise BlixardError(
+                    Code.DEADLINE_EXCEEDED,
+                    f"the command in VM {name} was killed: it ran longer than "
+                    f"{command.timeout_seconds:g} s",
+                    field="timeout_seconds",
+                )
+        yield GuestExit()
+
+    async def write_to_guest(
+        self, uuid: str, path: str, mode: int, body: AsyncIterator[bytes]
+    ) -> GuestFile:
+        """See GuestAgents."""
+        name = self._check(uuid)
+        if self._is_directory(uuid, path):
+            raise _problem(
+                path, name, "is a directory: name a file, or copy it as a directory (-r)"
+            )
+        if not self._is_directory(uuid, posixpath.dirname(path)):
+            raise _problem(path, name, "lies in a directory that does not exist")
+        content = b"".join([data async for data in body])
+        self._check(uuid)
+        self._files.setdefault(uuid, {})[path] = _File(content, mode)
+        return _described(self._files[uuid][path])
+
+    async def read_from_guest(
+        self, uuid: str, path: str
+    ) -> AsyncGenerator[GuestFile | bytes, None]:
+        """See GuestAgents."""
+        name = self._check(uuid)
+        if self._is_directory(uuid, path):
+            raise _problem(
+                path, name, "is a directory: name a file, or copy it as a directory (-r)"
+            )
+        if path in _SPECIAL:
+            raise _problem(path, name, "is no regular file")
+        file = self._files.get(uuid, {}).get(path)
+        if file is None:
+            raise _problem(path, name, "does not exist", Code.NOT_FOUND)
+        yield GuestFile(size_bytes=len(file.content), mode=file.mode)
+        for at in range(0, len(file.content), PIECE_BYTES):
+            self._check(uuid)
+            yield file.content[at : at + PIECE_BYTES]
+        yield _described(file)
+
+    async def write_directory(self, uuid: str, path: str, body: AsyncIterator[bytes]) -> GuestFile:
+        """See GuestAgents."""
+        name = self._check(uuid)
+        files = self._files.setdefault(uuid, {})
+        if path in _SPECIAL or (path in files and not self._is_directory(uuid, path)):
+            raise no_directory(path, name)
+        if not self._is_directory(uuid, posixpath.dirname(path)):
+            raise _problem(path, name, "lies in a directory that does not exist", field="directory")
+        archive = b"".join([data async for data in body])
+        self._check(uuid)
+        try:
+            new = _unpacked(archive, path)
+        except tarfile.TarError as error:
+            raise _problem(path, name, f"cannot be copied: {error}", field="directory") from error
+        for at, file in new.items():
+            exists = at in files or at in _DIRECTORIES
+            if exists and self._is_directory(uuid, at) != (file.kind == tarfile.DIRTYPE):
+                text = f"is as it was: {at} is a directory on one side, and none on the other"
+                raise _problem(path, name, text, field="directory")
+        files.update({at: file for at, file in new.items() if not self._is_directory(uuid, at)})
+        return _described(_File(archive, 0o600))
+
+    async def read_directory(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
+        """See GuestAgents."""
+        name = self._check(uuid)
+        files = self._files.get(uuid, {})
+        if not self._is_directory(uuid, path):
+            if path in files or path in _SPECIAL:
+                raise no_directory(path, name)
+            raise _problem(path, name, "does not exist", Code.NOT_FOUND, field="directory")
+        archive = _File(_packed(files, path), 0o600)
+        yield GuestFile(size_bytes=len(archive.content), mode=archive.mode)
+        for at in range(0, len(archive.content), PIECE_BYTES):
+            self._check(uuid)
+            yield archive.content[at : at + PIECE_BYTES]
+        yield _described(archive)
+
+    def _is_directory(self, uuid: str, path: str) -> bool:
+        file = self._files.get(uuid, {}).get(path)
+        return path in _DIRECTORIES or (file is not None and file.kind == tarfile.DIRTYPE)
+
+
+def _unpacked(archive: bytes, path: str) -> dict[str, _File]:
+    found = {path: _File(b"", 0o755, tarfile.DIRTYPE)}
+    with tarfile.open(fileobj=io.BytesIO(archive), mode="r:") as tar:
+        for member in tar:
+            file = tar.extractfile(member) if member.isreg() or member.islnk() else None
+            found[posixpath.normpath(f"{path}/{member.name}")] = (
+                _File(b"", member.mode, member.type, member.linkname)
+                if file is None
+                else _File(file.read(), member.mode)
+            )
+    return found
+
+
+def _packed(files: Mapping[str, _File], path: str) -> bytes:
+    archive = io.BytesIO()
+    with tarfile.open(fileobj=archive, mode="w") as tar:
+        for at, file in sorted(files.items()):
+            if posixpath.commonpath((at, path)) == path:
+                member = tarfile.TarInfo(posixpath.relpath(at, path))
+                member.type, member.linkname = file.kind, file.link
+                member.mode, member.size = file.mode, len(file.content)
+                tar.addfile(member, io.BytesIO(file.content))
+    return archive.getvalue()
+
+
+def _described(file: _File) -> GuestFile:
+    return GuestFile(
+        size_bytes=len(file.content),
+        mode=file.mode,
+        sha256=hashlib.sha256(file.content).hexdigest(),
+        verified=True,
+    )
+
+
+def _problem(
+    path: str, name: str, text: str, code: Code = Code.FAILED_PRECONDITION, *, field: str = "path"
+) -> BlixardError:
+    return BlixardError(code, f"{path} in VM {name} {text}", field=field)
+
+
+def check_agent(name: str, *, running: bool, present: bool) -> str:
+    """Return `name`, or raise FAILED_PRECONDITION if the guest agent is unavailable."""
+    if not running:
+        raise not_running(name)
+    if not present:
+        raise not_connected(name)
+    return name
+
+
+_Step = GuestOutput | GuestExit | float
+
+
+def _echo(command: GuestCommand) -> list[_Step]:
+    return [GuestOutput(stdout=_line(command.argv[1:]))]
+
+
+def _line(words: tuple[str, ...] | list[str]) -> bytes:
+    return " ".join(words).encode() + b"\n"
+
+
+def _cat(command: GuestCommand) -> list[_Step]:
+    return [GuestOutput(stdout=command.stdin)] if command.stdin else []
+
+
+def _env(command: GuestCommand) -> list[_Step]:
+    known: Mapping[str, str] = {**ENVIRONMENT, **command.environment}
+    return [GuestOutput(stdout="".join(f"{k}={v}\n" for k, v in known.items()).encode())]
+
+
+def _sleep(command: GuestCommand) -> list[_Step]:
+    return [float(command.argv[1])]
+
+
+def _yes(command: GuestCommand) -> list[_Step]:
+    piece = GuestOutput(stdout=b"y\n" * (1 << 19))
+    return [piece] * (OUTPUT_BYTES_MAX // len(piece.stdout) + 1)
+
+
+def _sh(command: GuestCommand) -> list[_Step]:
+    """Simulate ``sh -c TEXT`` with echo, sleep, exit and kill, separated by semicolons."""
+    steps: list[_Step] = []
+    for statement in command.argv[2].split(";"):
+        words = shlex.split(statement)
+        if words[0] == "echo":
+            errors = words[-1] == ">&2"
+            text = _line(words[1:-1] if errors else words[1:])
+            steps.append(GuestOutput(stderr=text) if errors else GuestOutput(stdout=text))
+        elif words[0] == "sleep":
+            steps.append(float(words[1]))
+        elif words[0] == "exit":
+            steps.append(GuestExit(exit_code=int(words[1])))
+        elif words[0] == "kill":
+            steps.append(GuestExit(signal=int(words[1].lstrip("-"))))
+        else:
+            steps.append(GuestOutput(stderr=f"sh: {words[0]}: not found\n".encode()))
+            steps.append(GuestExit(exit_code=127))
+    return steps
+
+
+_PROGRAMS: dict[str, Callable[[GuestCommand], list[_Step]]] = {
+    "cat": _cat,
+    "echo": _echo,
+    "env": _env,
+    "false": lambda _: [GuestExit(exit_code=1)],
+    "sh": _sh,
+    "sleep": _sleep,
+    "true": lambda _: [GuestExit()],
+    "yes": _yes,
+}

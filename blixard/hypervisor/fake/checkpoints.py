@@ -1,0 +1,213 @@
+"""Implements checkpoints in the fake backend.
+
+See `blixard.hypervisor.fake.content` for the disk format.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from blixard.hypervisor.contract.backend import ON, Domain, DomainState, Overlay
+from blixard.hypervisor.contract.checkpoints import DiskWriter, Extent, Reading, StoredDisk
+from blixard.hypervisor.contract.freeze_backoff import FREEZE_FAILED
+from blixard.hypervisor.disks import extents
+from blixard.hypervisor.disks.check import damaged
+from blixard.hypervisor.disks.checkpoint_names import (
+    Taken,
+    chain_of,
+    check_chain,
+    check_part,
+    new_checkpoint,
+)
+from blixard.hypervisor.disks.reader_lock import Turn
+from blixard.hypervisor.fake import content
+from blixard.hypervisor.fake import volumes as fake_volumes
+from blixard.hypervisor.fake.content import Content, Mark
+from blixard.hypervisor.fake.domains import FakeDomains
+from blixard.hypervisor.fake.overlay import is_placeholder, placeholder_bytes, write_placeholder
+from blixard.hypervisor.fake.store import Record
+from blixard.hypervisor.host import nvram_tpm
+from blixard.hypervisor.host.check import check_path, check_size, check_uuid
+from blixard.hypervisor.host.files import make_directory
+from blixard.hypervisor.host.layout import VmFiles
+from blixard.model.boot_state import BootState
+
+
+class _Reader:
+    def __init__(self, disk: Content, since: Mark | None, check: Callable[[], None]) -> None:
+        self._disk = disk
+        self._check = check
+        self.size_bytes = disk.size_bytes
+        self.incremental = since is not None and disk.follows(since)
+        self.extents = disk.written(since if self.incremental else None)
+
+    async def own_extents(self, offset: int, length: int) -> Sequence[Extent]:
+        return extents.within(self.extents, [Extent(offset, length)])
+
+    async def read(self, offset: int, length: int) -> bytes:
+        check_part(offset, length, self.size_bytes)
+        self._check()
+        return await asyncio.to_thread(self._disk.read, offset, length)
+
+
+class _Writer:
+    def __init__(self, path: str, size_bytes: int, check: Callable[[], None]) -> None:
+        self._path = path
+        self._size_bytes = size_bytes
+        self._check = check
+
+    async def write(self, offset: int, data: bytes | memoryview) -> None:
+        check_part(offset, len(data), self._size_bytes)
+        self._check()
+        await asyncio.to_thread(content.write, self._path, offset, data)
+
+    async def zero(self, offset: int, length: int) -> None:
+        check_part(offset, length, self._size_bytes, most=self._size_bytes)
+        self._check()
+        await asyncio.to_thread(content.zero, self._path, offset, length)
+
+
+class FakeCheckpoints(FakeDomains):
+    """The checkpoint and disk access methods of `FakeBackend`.
+
+    Additional fault injection points are ``checkpoint:read`` and ``checkpoint:freeze`` and, with
+    the path in place of the UUID, ``write_disk:write``, ``write_disk:close`` and
+    ``read_disk:read``.
+    """
+
+    @asynccontextmanager
+    async def checkpoint(
+        self, uuid: str, *, chain: str, since: str = "", quiesce: bool = True
+    ) -> AsyncIterator[Reading]:
+        check_chain(chain)
+        self._enter("checkpoint", check_uuid(uuid))
+        async with self.turns.take(uuid) as turn:
+            yield await self._serial.run(uuid, self._take(uuid, chain, since, quiesce, turn))
+
+    async def chains(self, uuid: str) -> frozenset[str]:
+        self._enter("chains", check_uuid(uuid))
+        return frozenset(map(chain_of, self._record(uuid).checkpoints))
+
+    async def end_chain(self, uuid: str, chain: str) -> None:
+        check_chain(chain)
+        self._enter("end_chain", check_uuid(uuid))
+        async with self.turns.take(uuid):
+            await self._serial.run(uuid, self._end_chain(uuid, chain))
+
+    async def volume_from_image(self, overlay: Overlay) -> None:
+        path = Path(check_path("path", overlay.path))
+        self._enter("volume_from_image", overlay.path)
+
+        def copy() -> None:
+            fake_volumes.create_volume(path, overlay.size_bytes)
+            content.write(path, 0, Path(overlay.base_path).read_bytes())
+
+        await asyncio.to_thread(copy)
+
+    @asynccontextmanager
+    async def write_disk(
+        self, path: str, size_bytes: int, *, base: Overlay | None = None
+    ) -> AsyncIterator[DiskWriter]:
+        check_path("path", path)
+        check_size("size_bytes", size_bytes)
+        self._enter("write_disk", path)
+        size = await asyncio.to_thread(_opened, Path(path), size_bytes, base)
+        yield _Writer(path, size, partial(self._inject, "write_disk:write", path))
+        self._inject("write_disk:close", path)
+
+    @asynccontextmanager
+    async def read_disk(self, path: str) -> AsyncIterator[StoredDisk]:
+        check_path("path", path)
+        self._enter("read_disk", path)
+        disk = await asyncio.to_thread(Content, path)
+        yield _Reader(disk, None, partial(self._inject, "read_disk:read", path))
+
+    async def check_disk(self, path: str, *, uuid: str = "", base_path: str = "") -> str:
+        check_path("path", path)
+        self._enter("check_disk", uuid or path)
+        return await asyncio.to_thread(content.find_damage, path, base_path)
+
+    async def _take(self, uuid: str, chain: str, since: str, quiesce: bool, turn: Turn) -> Reading:
+        record = self._record(uuid)
+        domain = (record.state in ON and record.booted) or record.domain
+        paths = [domain.overlay.path, *(disk.path for disk in domain.disks)]
+        for path in () if record.state in ON else paths:
+            if problem := await asyncio.to_thread(content.find_damage, path):
+                raise damaged(path, problem)
+        disks = await asyncio.to_thread(lambda: {path: Content(path) for path in paths})
+        known = {} if self.faults.loses_checkpoints(uuid) else record.checkpoints
+        marks = known.get(since, {}) if chain_of(since) == chain else {}
+        name = new_checkpoint(chain)
+        kept = {
+            checkpoint: disk_marks
+            for checkpoint, disk_marks in known.items()
+            if chain_of(checkpoint) != chain or checkpoint == since
+        }
+        kept[name] = {Path(path).name: (*disk.mark,) for path, disk in disks.items()}
+        await self._keep(replace(record, checkpoints=kept))
+
+        def check() -> None:
+            turn.check()
+            self._inject("checkpoint:read", uuid)
+
+        def reader(path: str) -> _Reader:
+            mark = marks.get(Path(path).name)
+            return _Reader(disks[path], None if mark is None else Mark(*mark), check)
+
+        has_agent = record.state is DomainState.RUNNING and not self.faults.lacks_agent(uuid)
+        freezes = quiesce and has_agent
+        failure = self.faults.failure("checkpoint:freeze", uuid) if freezes else None
+        state = await asyncio.to_thread(_boot_state, domain)
+        self.turns.begin(uuid, turn)
+        return Taken(
+            checkpoint=name,
+            quiesced=(freezes and failure is None) or record.state not in ON,
+            freeze_problem="" if failure is None else FREEZE_FAILED,
+            root=reader(paths[0]),
+            volumes={path: reader(path) for path in paths[1:]},
+            boot_state=state,
+            wanted=turn.wanted,
+        )
+
+    async def _end_chain(self, uuid: str, chain: str) -> None:
+        record = self._record(uuid)
+        kept = {
+            checkpoint: disk_marks
+            for checkpoint, disk_marks in record.checkpoints.items()
+            if chain_of(checkpoint) != chain
+        }
+        await self._keep(replace(record, checkpoints=kept))
+
+    async def _keep(self, record: Record) -> None:
+        """Save a record without emitting an event, because the observed state is unchanged."""
+        await asyncio.to_thread(self._store.save, record)
+        self._records[record.domain.uuid] = record
+
+
+def _boot_state(domain: Domain) -> BootState:
+    files = VmFiles(Path(domain.directory))
+    return BootState(
+        variables=nvram_tpm.read(files.variables(secure_boot=domain.secure_boot)),
+        tpm=nvram_tpm.read(files.tpm_state),
+    )
+
+
+def _opened(path: Path, size_bytes: int, base: Overlay | None) -> int:
+    """Create or grow a disk file for writing, and return the size of the disk."""
+    if base is None:
+        fake_volumes.create_volume(path, size_bytes)
+        fake_volumes.grow_volume(path, size_bytes)
+    else:
+        make_directory(path.parent)
+        had = placeholder_bytes(path) if path.exists() else 0
+        overlay = replace(base, path=str(path), size_bytes=max(had, size_bytes))
+        if not is_placeholder(overlay) or had < size_bytes:
+            write_placeholder(overlay)
+    content.drop_torn(path)
+    return Content(path).size_bytes

@@ -1,0 +1,175 @@
+"""Reads and writes the content of the fake backend's disks. Every function blocks.
+
+The first line of a disk file describes the disk. Any plain bytes after that line are the start of
+the disk. Each write is then appended as a record. The file therefore grows only by the data
+written, and the changes since a checkpoint are the records appended since then.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+import zlib
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent
+from blixard.hypervisor.disks import extents
+from blixard.hypervisor.fake.volumes import usable_size
+from blixard.hypervisor.host.files import translate_os_error
+
+_MAGIC = b"\0\xfewrite\0"
+_RECORD = struct.Struct(">8sQQ?")  # magic, offset, length, zeros; then the data
+
+
+class Mark(NamedTuple):
+    """A position in a disk's write log, with a CRC that distinguishes the log from other disks."""
+
+    length: int
+    crc: int
+
+
+class _Write(NamedTuple):
+    extent: Extent
+    at: int  # the offset of the write's data in the body
+
+    @property
+    def end(self) -> int:
+        return self.at + (0 if self.extent.zero else self.extent.length)
+
+
+class Content:
+    """An in-memory view of a disk as of the time of construction."""
+
+    def __init__(self, path: Path | str) -> None:
+        try:
+            file_bytes = Path(path).read_bytes()
+        except OSError as error:
+            raise translate_os_error(error, f"reading {path}") from error
+        line, _, body = file_bytes.partition(b"\n")
+        self._body = body if line.startswith(b"fake ") else file_bytes
+        self._base = ""
+        if line.startswith(b"fake overlay"):
+            self.size_bytes = int(line.split()[3])
+            self._base = line.decode().partition(" bytes on ")[2]
+        else:
+            self.size_bytes = usable_size(Path(path))
+        self._writes = _writes(self._body)
+        last = self._writes[-1] if self._writes else _Write(Extent(0, 0), 0)
+        self.torn_bytes = len(self._body) - last.end
+        self._body = self._body[: last.end]
+
+    @property
+    def mark(self) -> Mark:
+        """The current position in the write log."""
+        return Mark(len(self._body), zlib.crc32(self._body))
+
+    def follows(self, mark: Mark) -> bool:
+        """Return whether this disk results from the disk at `mark` by further writes only."""
+        return len(self._body) >= mark.length and zlib.crc32(self._body[: mark.length]) == mark.crc
+
+    def written(self, since: Mark | None = None) -> list[Extent]:
+        """Return the blocks written after `since`, or all written blocks if `since` is None."""
+        found: list[Extent] = []
+        for logged_write in self._writes:
+            if since is None or logged_write.end > since.length:
+                found = extents.union(found, [logged_write.extent])
+        return extents.in_blocks(found, self.size_bytes)
+
+    def read(self, offset: int, length: int) -> bytes:
+        """Read bytes as a guest would see them. A root disk's base image is treated as raw."""
+        data = bytearray(self._under(offset, length))
+        for extent, at in self._writes:
+            start = max(offset, extent.offset)
+            count = min(offset + length, extent.offset + extent.length) - start
+            if count > 0:
+                source = at + start - extent.offset
+                part = bytes(count) if extent.zero else self._body[source : source + count]
+                data[start - offset : start - offset + count] = part
+        return bytes(data)
+
+    def blocks(self) -> dict[int, bytes]:
+        """Return, by offset, each block that differs from the base image or, without one, zeros.
+
+        Equal disks give equal results. A block that was zeroed has an empty value.
+        """
+        image_bytes = 0
+        if self._base:
+            with suppress(FileNotFoundError):
+                image_bytes = Path(self._base).stat().st_size
+        written = self.written()
+        looked_at = [
+            *(extent for extent in written if not extent.zero),
+            *extents.within(written, extents.in_blocks([Extent(0, image_bytes)], self.size_bytes)),
+        ]
+        found = {}
+        candidates = extents.joined(Extent(extent.offset, extent.length) for extent in looked_at)
+        for offset, length, _ in extents.reads(candidates, BLOCK_BYTES):
+            if (block := self.read(offset, length)) != self._under(offset, length):
+                found[offset] = block if block.strip(b"\0") else b""
+        return found
+
+    def _under(self, offset: int, length: int) -> bytes:
+        found = b""
+        if self._base:
+            with suppress(FileNotFoundError), Path(self._base).open("rb") as image:
+                found = os.pread(image.fileno(), length, offset)
+        return found.ljust(length, b"\0")
+
+
+def write(path: Path | str, offset: int, data: bytes | memoryview) -> None:
+    """Write to a root disk or a volume as a guest would."""
+    _append(path, _RECORD.pack(_MAGIC, offset, len(data), False) + bytes(data))
+
+
+def zero(path: Path | str, offset: int, length: int) -> None:
+    """Discard a part as a guest would."""
+    _append(path, _RECORD.pack(_MAGIC, offset, length, True))
+
+
+def find_damage(path: Path | str, base_path: str = "") -> str:
+    """Implement `Checkpoints.check_disk`. Only the first line of a disk file is checked."""
+    try:
+        with Path(path).open("rb") as file:
+            line = file.readline(BLOCK_BYTES)
+    except FileNotFoundError:
+        return ""
+    except OSError as error:
+        raise translate_os_error(error, f"checking {path}") from error
+    if not line.startswith((b"fake ", b"QFI")):  # an imported VM has real qcow2 files
+        return "has a damaged header"
+    if base_path and not line.endswith(f" on {base_path}\n".encode()):
+        return f"is not built on {base_path!r}"
+    return ""
+
+
+def drop_torn(path: Path | str) -> None:
+    """Truncate the incomplete record that a killed process left at the end of the file."""
+    if torn := Content(path).torn_bytes:
+        os.truncate(path, Path(path).stat().st_size - torn)
+
+
+def _append(path: Path | str, record: bytes) -> None:
+    try:
+        descriptor = os.open(path, os.O_WRONLY | os.O_APPEND)
+        try:
+            os.write(descriptor, record)  # a single call, so concurrent writes do not interleave
+        finally:
+            os.close(descriptor)
+    except OSError as error:
+        raise translate_os_error(error, f"writing to {path}") from error
+
+
+def _writes(body: bytes) -> list[_Write]:
+    at = body.find(_MAGIC)
+    at = len(body) if at < 0 else at
+    found = [_Write(Extent(0, at), 0)] if at else []
+    while at + _RECORD.size <= len(body):
+        magic, offset, length, zeros = _RECORD.unpack_from(body, at)
+        at += _RECORD.size
+        if magic != _MAGIC or (not zeros and at + length > len(body)):
+            break
+        found.append(_Write(Extent(offset, length, zeros), at))
+        at += 0 if zeros else length
+    return found

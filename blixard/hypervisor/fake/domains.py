@@ -1,0 +1,194 @@
+"""Holds the fake backend's shared state: domain records, events and observed state."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from blixard.hypervisor.contract.backend import (
+    ON,
+    Accelerator,
+    Domain,
+    DomainState,
+    Event,
+    HostFacts,
+    Observation,
+)
+from blixard.hypervisor.contract.events import EventQueue
+from blixard.hypervisor.contract.migration import Pace
+from blixard.hypervisor.disks.reader_lock import Turns
+from blixard.hypervisor.fake.agent import FakeAgents, check_agent
+from blixard.hypervisor.fake.console import FakeConsole
+from blixard.hypervisor.fake.display import FakeDisplay
+from blixard.hypervisor.fake.faults import Faults
+from blixard.hypervisor.fake.networks import guest_addresses, leases, mtus
+from blixard.hypervisor.fake.snapshot_files import SnapshotFiles
+from blixard.hypervisor.fake.store import FakeStore, Record
+from blixard.hypervisor.host.check import check_uuid
+from blixard.hypervisor.host.keyed_queue import SerialWork
+from blixard.hypervisor.networks.table import BUILT_IN_ALONE, NetworkTable
+from blixard.model.errors import BlixardError, Code
+from blixard.model.foreign import ForeignDomain
+from blixard.model.host_cpu import HostCpu, HostOffer
+
+MACHINE = "pc-q35-7.2"
+FACTS = HostFacts(
+    cpus=4,
+    memory_mib=8192,
+    accelerator=Accelerator.TCG,
+    hypervisor="fake",
+    library="fake",
+    offer=HostOffer(
+        machines=(MACHINE,),
+        cpu=HostCpu(vendor="fake", model="fake", features=("fake",), models=("fake",)),
+    ),
+)
+
+
+class FakeDomains:
+    """The base class with the state and helpers that all mixins of `FakeBackend` share.
+
+    :param root: the directory of the records, created if missing.
+    :param facts: the host capabilities to report.
+    :param shutdown_seconds: how long a guest takes to power off, on the event loop's clock.
+    :param stage_seconds: how long each stage of a live migration takes.
+    """
+
+    def __init__(
+        self,
+        root: Path,
+        *,
+        facts: HostFacts = FACTS,
+        faults: Faults | None = None,
+        shutdown_seconds: float = 0.0,
+        stage_seconds: float = 0.0,
+        networks: NetworkTable = BUILT_IN_ALONE,
+    ) -> None:
+        self.faults = faults or Faults()
+        self._store = FakeStore(root)
+        self._networks = networks
+        self._snapshot_files = SnapshotFiles(root)
+        self._facts = facts
+        self._shutdown_seconds = shutdown_seconds
+        self._stage_seconds = stage_seconds
+        self._records: dict[str, Record] = {}
+        self._events = EventQueue()
+        self._serial = SerialWork()
+        self.turns = Turns()
+        self._naming = asyncio.Lock()  # two new domains must not take one name at once
+        self._guests: set[asyncio.Task[None]] = set()
+        self._consoles: dict[str, FakeConsole] = {}
+        self._agents = FakeAgents(self._check_agent)
+        self._displays: list[tuple[str, FakeDisplay]] = []
+        self._expected: dict[str, Domain] = {}  # incoming migrations
+        self._paces: dict[str, Pace] = {}  # the limits of outgoing migrations
+        self._ended: set[str] = set()  # outgoing migrations that were cancelled
+        self._opened = False
+        self.names: dict[str, str] = {}  # the DNS names on the nat network, by address
+        self.foreigners: list[ForeignDomain] = []  # simulated foreign domains with raw disk files
+
+    @property
+    def name(self) -> str:
+        return "fake"
+
+    async def facts(self) -> HostFacts:
+        self._enter("facts")
+        table = self._networks
+        return replace(
+            self._facts,
+            nat_subnet=table.nat_subnet,
+            mtus=mtus(table, self.faults.has_bridge),
+        )
+
+    async def observe(self, uuid: str) -> Observation | None:
+        self._enter("observe", check_uuid(uuid))
+        record = self._records.get(uuid)
+        return None if record is None else self._observation(record)
+
+    async def observe_all(self) -> tuple[Observation, ...]:
+        self._enter("observe_all")
+        return tuple(self._observation(record) for _, record in sorted(self._records.items()))
+
+    async def events(self) -> AsyncIterator[Event]:
+        async for event in self._events:
+            yield event
+
+    def _enter(self, operation: str, uuid: str = "") -> None:
+        if not self._opened:
+            raise BlixardError(Code.UNAVAILABLE, "the backend is not open")
+        self._inject(operation, uuid)
+
+    def _inject(self, operation: str, uuid: str = "") -> None:
+        error = self.faults.failure(operation, uuid)
+        if error is not None:
+            raise error
+
+    def _check_name(self, domain: Domain) -> None:
+        for other in self._records.values():
+            if other.domain.name == domain.name and other.domain.uuid != domain.uuid:
+                raise BlixardError(
+                    Code.ALREADY_EXISTS,
+                    f"{domain.name!r} is the name of domain {other.domain.uuid}",
+                    field="name",
+                )
+
+    async def _save(self, record: Record) -> None:
+        await asyncio.to_thread(self._store.save, record)
+        self._records[record.domain.uuid] = record
+        self._events.put(Event(uuid=record.domain.uuid))
+
+    def _observation(self, record: Record) -> Observation:
+        lacks_agent = self.faults.lacks_agent(record.domain.uuid)
+        return _observation(record, self._networks, has_agent=not lacks_agent)
+
+    def _check_agent(self, uuid: str) -> str:
+        record = self._record(uuid)
+        running = record.state is DomainState.RUNNING
+        present = not self.faults.lacks_agent(uuid)
+        return check_agent(record.domain.name, running=running, present=present)
+
+    def _record(self, uuid: str) -> Record:
+        record = self._records.get(uuid)
+        if record is None:
+            raise BlixardError(Code.NOT_FOUND, f"there is no domain {uuid}", field="uuid")
+        return record
+
+    def _end_console(self, uuid: str) -> None:
+        if console := self._consoles.pop(uuid, None):
+            console.end()
+        for display in (display for owner_uuid, display in self._displays if owner_uuid == uuid):
+            display.end()
+
+    def _has_balloon(self, uuid: str) -> bool:
+        return not self.faults.ignores_balloon(uuid)
+
+
+def _observation(record: Record, networks: NetworkTable, *, has_agent: bool) -> Observation:
+    on = record.state in ON
+    booted = record.booted or record.domain
+    platform = booted.platform
+    cards = record.domain.nics + (booted.nics if on else ())
+    return Observation(
+        uuid=record.domain.uuid,
+        name=record.domain.name,
+        state=record.state,
+        reason=record.reason,
+        revision=record.domain.revision,
+        addresses=guest_addresses(booted.nics, networks) if on else (),
+        pid=record.boots if on else None,
+        disk_bytes=record.disk_bytes or None,
+        running_revision=booted.revision if on else None,
+        boot_revision=(record.boot_revision or None) if on else None,
+        agent_connected=on and has_agent,
+        macs=tuple(sorted({nic.mac for nic in cards})),
+        vcpus=booted.vcpus if on else None,
+        memory_mib=booted.memory_mib if on else None,
+        max_memory_mib=(booted.max_memory_mib or booted.memory_mib) if on else None,
+        reverting=record.reverting,
+        machine="" if not on else MACHINE if platform is None else platform.machine,
+        platform=platform.number if on and platform is not None else 0,
+        leased=leases(booted.nics, networks) if on else {},
+    )

@@ -1,0 +1,56 @@
+"""Defines the faults that a test or simulation can inject into the fake backend."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from blixard.hypervisor.contract.backend import DomainState
+from blixard.model.errors import BlixardError
+
+
+def _no_failure(operation: str, uuid: str) -> BlixardError | None:
+    return None
+
+
+def _no_guest(uuid: str) -> bool:
+    return False
+
+
+def _running(uuid: str) -> DomainState:
+    return DomainState.RUNNING
+
+
+def _every_bridge(name: str) -> bool:
+    return True
+
+
+class Faults(msgspec.Struct, kw_only=True):
+    """Fault injection callbacks, which may be replaced while the backend runs.
+
+    Unless stated otherwise, a callback receives a domain's UUID.
+
+    :param failure: called with the method name and the UUID (or "") at the start of each call, and
+        as ``define:commit`` between creating a domain's files and recording its definition. A
+        returned error is raised at that point.
+    :param ignores_power_button: True keeps the guest running after a shutdown request.
+    :param lacks_agent: True simulates a guest without a guest agent.
+    :param has_bridge: receives a bridge name from the network table. False means that the host
+        lacks the bridge.
+    :param ignores_balloon: True lets the guest keep its maximum memory.
+    :param keeps_disks: True makes the running guest ignore requests to unplug a disk.
+    :param leaves: returns the guest's state on the source after a failed migration. RUNNING: the
+        guest continues, as with libvirt. PAUSED: the guest stays paused, as if libvirtd had been
+        killed. FAILED: the guest's process was killed.
+    :param loses_checkpoints: called at each checkpoint. True discards the earlier checkpoints.
+    """
+
+    failure: Callable[[str, str], BlixardError | None] = _no_failure
+    ignores_power_button: Callable[[str], bool] = _no_guest
+    lacks_agent: Callable[[str], bool] = _no_guest
+    has_bridge: Callable[[str], bool] = _every_bridge
+    ignores_balloon: Callable[[str], bool] = _no_guest
+    keeps_disks: Callable[[str], bool] = _no_guest
+    leaves: Callable[[str], DomainState] = _running
+    loses_checkpoints: Callable[[str], bool] = _no_guest

@@ -1,0 +1,67 @@
+"""Manages the fake backend's root disks: placeholder files that state a size and a base image."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from pathlib import Path
+
+from blixard.hypervisor.contract.backend import Overlay
+from blixard.hypervisor.host.files import translate_os_error, write_private
+from blixard.model.errors import BlixardError, Code
+
+
+async def make_placeholder(overlay: Overlay) -> bool:
+    if await asyncio.to_thread(is_placeholder, overlay):
+        return False
+    await asyncio.to_thread(write_placeholder, overlay)
+    return True
+
+
+def is_placeholder(overlay: Overlay) -> bool:
+    """Return whether the file exists. Raise FAILED_PRECONDITION for a larger size or other base."""
+    path = Path(overlay.path)
+    if not path.exists():
+        return False
+    size = placeholder_bytes(path)
+    base = _first_line(path).partition(" bytes on ")[2]
+    for field, found, wanted in (
+        ("size_bytes", max(size, overlay.size_bytes), overlay.size_bytes),
+        ("base_path", base, overlay.base_path),
+    ):
+        if found != wanted:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"the disk {path} was made with {found!r}, not {wanted!r}",
+                field=f"overlay.{field}",
+            )
+    return True
+
+
+def write_placeholder(overlay: Overlay) -> None:
+    text = f"fake overlay of {overlay.size_bytes} bytes on {overlay.base_path}\n"
+    try:
+        path = Path(overlay.path)
+        written = path.read_bytes().partition(b"\n")[2] if path.exists() else b""
+        write_private(path, text.encode() + written)
+    except OSError as error:
+        raise translate_os_error(error, f"writing {overlay.path}") from error
+
+
+def placeholder_bytes(path: Path) -> int:
+    return int(_first_line(path).split()[3])
+
+
+def _first_line(path: Path) -> str:
+    """Return the header line. The rest of the file holds the guest's writes."""
+    with path.open("rb") as file:
+        return file.readline().decode().rstrip("\n")
+
+
+def write_all(fd: int, content: bytes) -> None:
+    left = memoryview(content)
+    try:
+        while left:
+            left = left[os.pwrite(fd, left, len(content) - len(left)) :]
+    except OSError as error:
+        raise translate_os_error(error, "exporting a disk") from error

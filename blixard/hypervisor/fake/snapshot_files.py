@@ -1,0 +1,95 @@
+"""Stores the fake backend's snapshots as files that hold a domain's record and disk contents."""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from blixard.hypervisor.contract.backend import DomainState
+from blixard.hypervisor.fake.store import Record
+from blixard.hypervisor.host.files import (
+    fsync_path,
+    make_directory,
+    translate_os_error,
+    write_private,
+)
+from blixard.model.vm import Power
+
+POWERS = {
+    DomainState.RUNNING: Power.RUNNING,
+    DomainState.STOPPING: Power.RUNNING,
+    DomainState.PAUSED: Power.PAUSED,
+}
+"""The power state for each domain state. All other domain states mean stopped."""
+
+
+class Kept(msgspec.Struct, frozen=True, kw_only=True):
+    """A stored snapshot: its creation time (Unix ms), the domain's record and the disk contents.
+
+    :param volumes: the contents of the writable volumes, by path.
+    """
+
+    name: str
+    description: str
+    created_at_ms: int
+    record: Record
+    overlay: bytes
+    volumes: dict[str, bytes] = {}
+
+    @property
+    def power(self) -> Power:
+        """The guest's power state when the snapshot was taken."""
+        return POWERS.get(self.record.state, Power.STOPPED)
+
+
+class SnapshotFiles:
+    """Stores each domain's snapshots as JSON files in a directory next to its record. Blocking."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+
+    def load(self, uuid: str) -> dict[str, Kept]:
+        """Return a domain's snapshots by name, skipping any that are removed concurrently."""
+        kept = []
+        try:
+            with suppress(FileNotFoundError):  # the domain's directory is being removed
+                for file in sorted(self._directory(uuid).glob("*.json")):
+                    with suppress(FileNotFoundError):
+                        kept.append(msgspec.json.decode(file.read_bytes(), type=Kept))
+        except OSError as error:
+            raise translate_os_error(error, "reading fake snapshots") from error
+        return {snapshot.name: snapshot for snapshot in kept}
+
+    def save(self, uuid: str, kept: Kept) -> None:
+        """Save a snapshot atomically."""
+        try:
+            make_directory(self._directory(uuid))
+            write_private(self._path(uuid, kept.name), msgspec.json.encode(kept))
+        except OSError as error:
+            raise translate_os_error(error, "saving a fake snapshot") from error
+
+    def remove(self, uuid: str, name: str) -> None:
+        """Delete a snapshot durably, if it exists."""
+        try:
+            if self._path(uuid, name).exists():
+                self._path(uuid, name).unlink()
+                fsync_path(self._directory(uuid))
+        except OSError as error:
+            raise translate_os_error(error, "removing a fake snapshot") from error
+
+    def remove_all(self, uuid: str) -> None:
+        """Delete all snapshots of a domain."""
+        try:
+            if self._directory(uuid).exists():
+                shutil.rmtree(self._directory(uuid))
+        except OSError as error:
+            raise translate_os_error(error, "removing fake snapshots") from error
+
+    def _directory(self, uuid: str) -> Path:
+        return self._root / f"{uuid}.snapshots"
+
+    def _path(self, uuid: str, name: str) -> Path:
+        return self._directory(uuid) / f"{name}.json"

@@ -1,0 +1,102 @@
+"""Stores the fake backend's domain records and writes the guests' console logs."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+
+from blixard.hypervisor.contract.backend import Domain, DomainState
+from blixard.hypervisor.host.files import (
+    fsync_path,
+    make_directory,
+    translate_os_error,
+    write_private,
+)
+from blixard.model.errors import BlixardError, Code
+
+_SUFFIX = ".json"
+
+
+class Record(msgspec.Struct, frozen=True, kw_only=True):
+    """The stored state of one domain.
+
+    :param booted: the definition that the current boot was started from.
+    :param boots: the number of starts so far, which identifies the current boot.
+    :param boot_revision: the revision that the current boot was started from.
+    :param disk_bytes: the size of the root disk, or 0 in a record written by an older version.
+    :param reverting: the number of the revert request recorded by `revert_note`, or 0.
+    :param checkpoints: the write log position of each disk, by checkpoint name and disk file name.
+    """
+
+    domain: Domain
+    booted: Domain | None = None
+    state: DomainState = DomainState.STOPPED
+    reason: str = ""
+    boots: int = 0
+    disk_bytes: int = 0
+    boot_revision: int = 0
+    reverting: int = 0
+    checkpoints: dict[str, dict[str, tuple[int, int]]] = {}
+
+
+class FakeStore:
+    """Stores records as JSON files in one directory. Every method blocks."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+
+    def load(self) -> dict[str, Record]:
+        """Return all records by UUID. Raise INTERNAL, naming the file, if a record is invalid."""
+        try:
+            make_directory(self._root)
+            files = sorted(self._root.glob("*" + _SUFFIX))
+            records = [_decode(file) for file in files]
+        except OSError as error:
+            raise translate_os_error(error, "reading the fake domains") from error
+        return {record.domain.uuid: record for record in records}
+
+    def save(self, record: Record) -> None:
+        """Replace a domain's record atomically. The file is private because it holds user-data."""
+        try:
+            write_private(self._path(record.domain.uuid), msgspec.json.encode(record))
+        except OSError as error:
+            raise translate_os_error(error, "saving a fake domain") from error
+
+    def remove(self, uuid: str) -> None:
+        """Delete a domain's record durably."""
+        try:
+            self._path(uuid).unlink(missing_ok=True)
+            fsync_path(self._root)
+        except OSError as error:
+            raise translate_os_error(error, "removing a fake domain") from error
+
+    def log_output(self, domain: Domain, data: bytes) -> None:
+        """Append a guest's output to its console log."""
+        try:
+            with Path(domain.console_log).open("ab") as log:
+                log.write(data)
+        except OSError as error:
+            raise translate_os_error(error, f"logging the console of {domain.name}") from error
+
+    def log_boot(self, domain: Domain) -> None:
+        """Append simulated boot messages to the console log. The user-data is not executed."""
+        lines = [f"fake guest {domain.name} booted"]
+        if domain.seed is not None:
+            size = len(domain.seed.user_data.encode())
+            lines.append(f"user-data of {size} bytes present, not executed")
+        try:
+            with Path(domain.console_log).open("a", encoding="utf-8") as log:
+                log.writelines(line + "\n" for line in lines)
+        except OSError as error:
+            raise translate_os_error(error, f"starting {domain.name}") from error
+
+    def _path(self, uuid: str) -> Path:
+        return self._root / (uuid + _SUFFIX)
+
+
+def _decode(file: Path) -> Record:
+    try:
+        return msgspec.json.decode(file.read_bytes(), type=Record)
+    except msgspec.MsgspecError as error:
+        raise BlixardError(Code.INTERNAL, f"{file} is not a fake domain: {error}") from error

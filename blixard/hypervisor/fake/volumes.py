@@ -1,0 +1,71 @@
+"""Manages the fake backend's volumes: placeholder files that state a size. All functions block."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from blixard.hypervisor.contract.backend import Domain
+from blixard.hypervisor.disks import volume_files
+from blixard.hypervisor.host.files import make_directory, translate_os_error, write_private
+from blixard.model.errors import BlixardError, Code
+
+_HEAD_BYTES = 64
+_TEXT = re.compile(r"fake volume of ([0-9]{1,19}) bytes\n")
+"""The header line of a volume. The rest of the file holds the guest's writes."""
+
+
+def create_volume(path: Path, size_bytes: int) -> None:
+    """Create the volume's file unless it exists."""
+    try:
+        make_directory(path.parent)
+        if not path.exists():
+            _write(path, size_bytes)
+    except OSError as error:
+        raise translate_os_error(error, f"making the volume {path}") from error
+
+
+def volume_size(path: Path) -> int | None:
+    """Return the volume's virtual size, or None if the file does not exist."""
+    try:
+        with path.open("rb") as file:
+            head = file.read(_HEAD_BYTES)
+    except FileNotFoundError:
+        return None
+    except OSError as error:
+        raise translate_os_error(error, f"reading the volume {path}") from error
+    if head.startswith(b"QFI"):  # an imported VM has real qcow2 files
+        return volume_files.volume_size(path)
+    found = _TEXT.match(head.decode(errors="replace"))
+    if found is None:
+        raise BlixardError(Code.FAILED_PRECONDITION, f"{path} is damaged or not a volume of ours")
+    return int(found[1])
+
+
+def usable_size(path: Path) -> int:
+    """Return the volume's virtual size. Raise FAILED_PRECONDITION if the file is missing."""
+    size = volume_size(path)
+    if size is None:
+        raise BlixardError(Code.FAILED_PRECONDITION, f"the volume's file {path} is missing")
+    return size
+
+
+def grow_volume(path: Path, size_bytes: int) -> None:
+    """Grow the volume to `size_bytes` if it is smaller."""
+    if usable_size(path) < size_bytes:
+        try:
+            _write(path, size_bytes)
+        except OSError as error:
+            raise translate_os_error(error, f"growing the volume {path}") from error
+
+
+def check_volumes(domain: Domain) -> None:
+    """Raise FAILED_PRECONDITION if any volume of the domain is missing or damaged."""
+    for disk in domain.disks:
+        usable_size(Path(disk.path))
+
+
+def _write(path: Path, size_bytes: int) -> None:
+    line, _, written = (path.read_bytes() if path.exists() else b"").partition(b"\n")
+    kept = written if line.startswith(b"fake ") else b""
+    write_private(path, f"fake volume of {size_bytes} bytes\n".encode() + kept)

@@ -1,0 +1,86 @@
+"""Creates the missing files in a domain's directory, and rolls them back on failure."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+
+from blixard.hypervisor.contract.backend import Domain, Overlay, Seed
+from blixard.hypervisor.host.files import (
+    make_directory,
+    remove_directory,
+    translate_os_error,
+    write_private,
+)
+from blixard.hypervisor.host.seed import build_seed
+from blixard.model.errors import BlixardError, Code
+
+# Creates the overlay unless it exists, and returns whether it was created.
+OverlayMaker = Callable[[Overlay], Awaitable[bool]]
+
+
+@asynccontextmanager
+async def prepared_storage(domain: Domain, make_overlay: OverlayMaker) -> AsyncIterator[None]:
+    """Ensure that the directory, overlay and seed exist durably inside the context.
+
+    If preparation or the body fails, newly created files are removed. The exception is UNAVAILABLE
+    from the body: the definition may still take effect and must not refer to missing files. A later
+    define() or undefine() resolves that case.
+
+    A change to an existing seed is not rolled back. The definition still has its earlier revision,
+    so the caller sees that the change is incomplete and repeats it.
+    """
+    async with AsyncExitStack() as undo:
+        try:
+            await _prepare(domain, make_overlay, undo)
+        except OSError as error:
+            raise translate_os_error(error, f"preparing {domain.directory}") from error
+        try:
+            yield
+        except BlixardError as error:
+            if error.code is Code.UNAVAILABLE:
+                undo.pop_all()
+            raise
+        undo.pop_all()
+
+
+async def remove_storage(directory: str) -> None:
+    """Remove the directory and its content, if it exists.
+
+    Raises FAILED_PRECONDITION if it is not a directory or cannot be removed.
+    """
+    try:
+        await asyncio.to_thread(remove_directory, Path(directory))
+    except OSError as error:
+        raise translate_os_error(error, f"removing {directory}") from error
+
+
+async def _prepare(domain: Domain, make_overlay: OverlayMaker, undo: AsyncExitStack) -> None:
+    directory = Path(domain.directory)
+    if await asyncio.to_thread(make_directory, directory):
+        undo.push_async_callback(asyncio.to_thread, remove_directory, directory)
+    if await make_overlay(domain.overlay):
+        undo.push_async_callback(_unlink, domain.overlay.path)
+        if domain.overlay.must_exist:  # an earlier check could race with the disk's removal
+            raise BlixardError(Code.CONFLICT, f"the disk {domain.overlay.path} has just gone")
+    if domain.seed is not None and await asyncio.to_thread(_write_seed, domain.seed):
+        undo.push_async_callback(_unlink, domain.seed.path)
+
+
+def _write_seed(seed: Seed) -> bool:
+    """Write the seed; return True if it is new. Skip an equal seed: a guest may be reading it."""
+    path = Path(seed.path)
+    image = build_seed(seed)
+    try:
+        found: bytes | None = path.read_bytes()
+    except FileNotFoundError:
+        found = None
+    if found != image:
+        write_private(path, image)
+    return found is None
+
+
+async def _unlink(path: str) -> None:
+    await asyncio.to_thread(Path(path).unlink, missing_ok=True)

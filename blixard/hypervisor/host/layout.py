@@ -1,0 +1,62 @@
+"""Defines the paths of a node's VM files. No other module builds these paths.
+
+::
+
+    <data>/
+      vms/                     0711: QEMU runs under another uid and must traverse it
+        <uuid>/                a VM's directory, removed with the VM
+          root.qcow2           the root disk: an overlay on the image
+          seed.iso             the cloud-init seed
+          console.log          the serial log, rotated to ``console.log.0`` and so on;
+                               see blixard.services.guest.console_log
+          nvram.fd             the UEFI variables; nvram-secure.fd with secure boot and its keys
+          tpm.state            the initial TPM state, until the hypervisor has taken it over
+        old-<id>/              the files that a VM left here when it failed over to another node
+      volumes/
+        <uuid>.qcow2           a volume, which outlives the VMs that it was attached to
+        old-<id>/<name>.qcow2  the volumes that a VM left here when it failed over
+      standby/
+        <uuid>/                the replica of another node's VM; see blixard.replication.index
+
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+
+class VmFiles:
+    """The paths of one VM's files, which need not exist."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.disk = directory / "root.qcow2"
+        self.seed = directory / "seed.iso"
+        self.console_log = directory / "console.log"
+        self.nvram = directory / "nvram.fd"
+        self.tpm_state = directory / "tpm.state"
+
+    def variables(self, *, secure_boot: bool) -> Path:
+        """Return the UEFI variables' path. Secure boot has its own: keyless ones boot anything."""
+        return self.directory / "nvram-secure.fd" if secure_boot else self.nvram
+
+
+class Layout:
+    """Paths under a node's data directory. No I/O."""
+
+    def __init__(self, data: Path) -> None:
+        self.vms = data / "vms"
+        self.volumes = data / "volumes"
+        self.standby = data / "standby"
+
+    def vm(self, uuid: str) -> VmFiles:
+        """Return the paths of a VM's files."""
+        return VmFiles(self.vms / uuid)
+
+    def volume(self, uuid: str) -> Path:
+        """Return the path of a volume's file."""
+        return self.volumes / f"{uuid}.qcow2"
+
+    def old_disk(self, key: str) -> tuple[Path, Path]:
+        """Return the directories for the files and the volumes that a failed-over VM left here."""
+        return self.vms / f"old-{key}", self.volumes / f"old-{key}"

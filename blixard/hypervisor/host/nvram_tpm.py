@@ -1,0 +1,42 @@
+"""Reads and writes a VM's firmware variables and TPM state. Every function blocks."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from blixard.hypervisor.contract.backend import Domain
+from blixard.hypervisor.host.files import make_directory, translate_os_error, write_private
+from blixard.hypervisor.host.layout import VmFiles
+from blixard.model.boot_state import BootState
+
+_READ_MAX = 4 << 20
+
+
+def read(path: Path | None) -> bytes:
+    """Return up to 4 MiB of a file, enough for either kind of state; empty without a file."""
+    if path is None or not path.is_file():
+        return b""
+    try:
+        with path.open("rb") as file:
+            return file.read(_READ_MAX)
+    except OSError as error:
+        raise translate_os_error(error, f"reading {path}") from error
+
+
+def write(files: VmFiles, state: BootState, *, secure_boot: bool) -> None:
+    """Durably write the boot state of a VM whose domain is not defined yet."""
+    places = (files.variables(secure_boot=secure_boot), files.tpm_state)
+    try:
+        for place, content in zip(places, (state.variables, state.tpm), strict=True):
+            if content:
+                make_directory(files.directory)
+                write_private(place, content)
+    except OSError as error:
+        raise translate_os_error(error, f"writing to {files.directory}") from error
+
+
+def copy_variables(source: VmFiles, clone: Domain) -> None:
+    """Copy the UEFI boot entries and keys from the files in `source` to a clone."""
+    variables = read(source.variables(secure_boot=clone.secure_boot))
+    files = VmFiles(Path(clone.directory))
+    write(files, BootState(variables=variables), secure_boot=clone.secure_boot)

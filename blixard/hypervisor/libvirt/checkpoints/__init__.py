@@ -1,0 +1,3 @@
+"""Checkpoints, dirty bitmaps and NBD exports for backups, replicas and clones. Start with
+`sessions`.
+"""

@@ -1,0 +1,162 @@
+"""Inspects a domain's disks and dirty bitmaps. Functions block and may raise libvirtError.
+
+A checkpoint consists only of bitmaps, managed with QMP commands sent through libvirt. libvirt's own
+checkpoint metadata is not used, because it would not migrate with the guest and would prevent
+renaming the domain.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+from xml.etree.ElementTree import Element
+
+import libvirt
+import libvirt_qemu
+
+from blixard.hypervisor.disks.bitmap_files import Which, bitmaps_in
+from blixard.hypervisor.libvirt.connection.errors import is_no_snapshot
+from blixard.hypervisor.libvirt.definitions import definition_xml
+from blixard.hypervisor.libvirt.domain.lookup import our_domain
+from blixard.hypervisor.libvirt.domain.managed_save import is_saved
+from blixard.hypervisor.libvirt.xml.disks import is_volume, target
+from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, parsed
+from blixard.model.errors import BlixardError, Code
+
+
+class SeenDisk(NamedTuple):
+    """The root disk or a volume, with its target name, file path and QEMU node name.
+
+    `size_bytes` is 0 while the domain is off. `bitmaps` maps each bitmap to whether it has recorded
+    every write. Bitmaps of a read-only disk are omitted, because the guest cannot change them.
+    """
+
+    name: str
+    path: str
+    node: str
+    read_only: bool
+    size_bytes: int
+    bitmaps: Mapping[str, bool]
+
+
+class Survey(NamedTuple):
+    """The observed state of a domain and its disks, root disk first.
+
+    `boot` is the libvirt domain ID, or None if the domain is off. `variables` is the path of the
+    firmware variables, or ''.
+    """
+
+    name: str
+    boot: int | None
+    saved: bool
+    variables: str
+    disks: tuple[SeenDisk, ...]
+
+    @property
+    def directory(self) -> Path:
+        """The domain's directory."""
+        return Path(self.disks[0].path).parent
+
+    @property
+    def written(self) -> list[SeenDisk]:
+        """The disks that the guest can write."""
+        return [disk for disk in self.disks if not disk.read_only]
+
+
+def survey(connect: Any, /, *, uuid: str, owner: str) -> Survey:
+    """Inspect a domain's disks.
+
+    Raises NOT_FOUND, UNAVAILABLE if QEMU hangs, and CONFLICT if the domain starts or stops.
+    """
+    domain = our_domain(connect, uuid, owner)
+    boot = domain.ID() if domain.isActive() else None
+    root = parsed(definition_xml(domain, live=True))
+    if root.get("id") != (None if boot is None else str(boot)):
+        raise went_off(uuid)
+    nodes = {}
+    if boot is not None:
+        try:
+            listed = ask_qemu(domain, "query-named-block-nodes", flat=True)
+        except libvirt.libvirtError as error:
+            if domain.isActive():
+                raise
+            raise went_off(uuid) from error
+        nodes = {node["node-name"]: node for node in listed}
+    disks = []
+    for name, path, node, read_only in _disks(root):
+        if boot is None:
+            size, bitmaps = 0, {} if read_only else bitmaps_in(Path(path))
+        else:
+            size = nodes[node]["image"]["virtual-size"]
+            reported = () if read_only else nodes[node].get("dirty-bitmaps", ())
+            bitmaps = {bitmap["name"]: _is_whole(bitmap) for bitmap in reported if "name" in bitmap}
+        disks.append(SeenDisk(name, path, node, read_only, size, bitmaps))
+    return Survey(
+        name=domain.name(),
+        boot=boot,
+        saved=boot is None and is_saved(domain),
+        variables=root.findtext("os/nvram", ""),
+        disks=tuple(sorted(disks, key=lambda disk: disk.name != ROOT_DISK)),
+    )
+
+
+def drop_live(connect: Any, /, *, uuid: str, owner: str, which: Which) -> Survey:
+    """Remove the selected bitmaps of a running guest. Return the survey from before."""
+    found = survey(connect, uuid=uuid, owner=owner)
+    if found.boot is not None:
+        domain = our_domain(connect, uuid, owner)
+        for disk in found.disks:
+            for name, consistent in disk.bitmaps.items():
+                if which(name, consistent):
+                    ask_qemu(domain, "block-dirty-bitmap-remove", node=disk.node, name=name)
+    return found
+
+
+def written_in(connect: Any, /, *, uuid: str, owner: str, snapshot: str) -> list[str] | None:
+    """Return the files that a revert to the snapshot changes; None if it does not exist."""
+    try:
+        xml = our_domain(connect, uuid, owner).snapshotLookupByName(snapshot).getXMLDesc()
+    except libvirt.libvirtError as error:
+        if is_no_snapshot(error):
+            return None
+        raise
+    domain = parsed(xml).find("domain")
+    return [] if domain is None else [path for _, path, _, read in _disks(domain) if not read]
+
+
+def ask_qemu(domain: Any, command: str, **arguments: object) -> Any:
+    """Run a QMP command and return its result. Raises FAILED_PRECONDITION if QEMU rejects it."""
+    named = {name.replace("_", "-"): value for name, value in arguments.items()}
+    request = json.dumps({"execute": command, "arguments": named})
+    answer = json.loads(libvirt_qemu.qemuMonitorCommand(domain, request, 0))
+    if "error" in answer:
+        reason = answer["error"].get("desc", "it does not say why")
+        message = f"the QEMU of {domain.name()} refuses {command}: {reason}"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)
+    return answer["return"]
+
+
+def node_of(source: Element) -> str:
+    """Return libvirt's QEMU node name for the qcow2 layer of a running guest's ``<source>``."""
+    return f"libvirt-{source.get('index')}-format"
+
+
+def went_off(uuid: str) -> BlixardError:
+    """Return the error for a domain that started or stopped after it was inspected."""
+    return BlixardError(Code.CONFLICT, f"domain {uuid} went on or off while its disks were read")
+
+
+def _is_whole(bitmap: Mapping[str, object]) -> bool:
+    return bool(bitmap["recording"] and bitmap["persistent"] and not bitmap.get("inconsistent"))
+
+
+def _disks(root: Element) -> list[tuple[str, str, str, bool]]:
+    found = []
+    for disk in root.iterfind("devices/disk"):
+        source = disk.find("source")
+        if source is not None and (is_volume(disk) or target(disk) == ROOT_DISK):
+            read_only = disk.find("readonly") is not None
+            found.append((target(disk), source.get("file", ""), node_of(source), read_only))
+    return found

@@ -1,0 +1,298 @@
+"""Implements a client for QEMU's NBD servers on a Unix socket.
+
+Each connection has one thread per direction. The kernel then copies a block once, directly into the
+``bytes`` that the caller receives, and the event loop wakes once per reply.
+
+Source: https://github.com/NetworkBlockDevice/nbd/blob/master/doc/proto.md
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import itertools
+import os
+import socket
+import struct
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from blixard.hypervisor.libvirt.connection.threads import CallThreads
+from blixard.model.errors import BlixardError, Code
+
+ALLOCATION, DEPTH = "base:allocation", "qemu:allocation-depth"
+READS_AS_ZERO = 2
+"""A flag of ALLOCATION."""
+HANDSHAKE_SECONDS = 60.0
+
+_GREETING = struct.Struct(">8s8sH")
+_OPTION = struct.Struct(">8sII")
+_OPTION_REPLY = struct.Struct(">QIII")
+_REQUEST = struct.Struct(">IHHQQI")
+_REPLY = struct.Struct(">IIQ")  # magic; the error, or a chunk's flags and type; handle
+_STATUS = struct.Struct(">II")
+
+_FIXED_NEWSTYLE = 1
+_GO, _STRUCTURED_REPLY, _SET_META_CONTEXT = 7, 8, 10
+_ACK, _INFO, _META_CONTEXT, _REFUSED = 1, 3, 4, 1 << 31
+_REQUEST_MAGIC, _SIMPLE_MAGIC, _CHUNK_MAGIC = 0x25609513, 0x67446698, 0x668E33EF
+_READ, _WRITE, _DISCONNECT, _FLUSH, _WRITE_ZEROES, _BLOCK_STATUS = 0, 1, 2, 3, 6, 7
+_IN_ONE_CHUNK = 4
+_DONE = 1
+_DATA_CHUNK, _STATUS_CHUNK, _ERROR_CHUNK = 1, 5, 1 << 15
+_CHUNK_BYTES_MAX = 32 << 20
+_SPAN_BYTES_MAX = 1 << 30
+_BUFFER_BYTES = 4 << 20
+
+
+def dirty_in(bitmap: str) -> str:
+    """Return the name of the metadata context whose lowest flag marks a bitmap's dirty blocks."""
+    return f"qemu:dirty-bitmap:{bitmap}"
+
+
+class Run(NamedTuple):
+    """A range of a disk that has the same flags throughout in a metadata context."""
+
+    offset: int
+    length: int
+    flags: int
+
+
+class Nbd:
+    """A connection to one export. Calls may run concurrently. The caller closes it.
+
+    Calls raise CONFLICT once the connection is lost, which also sets `lost`. They raise
+    RESOURCE_EXHAUSTED for a full disk, and FAILED_PRECONDITION for any other server error.
+
+    :param way: a connected socket, which this object then owns.
+    :param what: the disk's name for messages.
+    """
+
+    def __init__(self, way: socket.socket, what: str) -> None:
+        self.size_bytes = 0
+        self.lost = asyncio.Event()
+        self._way = way
+        self._what = what
+        self._loop = asyncio.get_running_loop()
+        self._sender = CallThreads("nbd-send", 1)
+        self._receiver = CallThreads("nbd-receive", 1)
+        self._handles = itertools.count(1)
+        self._waiting: dict[int, asyncio.Future[bytes]] = {}
+        self._closed = False
+
+    async def open(self, export: str, context: str = "") -> None:
+        """Perform the handshake. `context` is the metadata context that `status` reports."""
+        try:
+            shake = partial(_shake_hands, self._way, export, context)
+            self.size_bytes = await asyncio.wrap_future(self._receiver.submit(shake))
+        except (OSError, EOFError) as error:
+            raise self._gone(str(error)) from error
+        self._receiver.submit(self._receive)
+
+    async def close(self) -> None:
+        """Disconnect, failing any pending calls. Idempotent."""
+        if self._closed:
+            return
+        self._closed = True
+        if not self._waiting:  # QEMU logs clients that leave without NBD_CMD_DISC
+            with suppress(OSError):
+                disconnect = _REQUEST.pack(_REQUEST_MAGIC, 0, _DISCONNECT, 0, 0, 0)
+                self._way.send(disconnect, socket.MSG_DONTWAIT)
+        with suppress(OSError):
+            self._way.shutdown(socket.SHUT_RDWR)
+        self._lose("it was closed")
+        # Close the socket only after both threads are done, since its descriptor may be reused.
+        sent = self._sender.submit(lambda: None)
+        self._receiver.submit(sent.result)
+        self._receiver.submit(self._way.close)
+        self._sender.stop()
+        self._receiver.stop()
+
+    async def read(self, offset: int, length: int) -> bytes:
+        """Read a range as a single chunk, which saves QEMU from looking for holes first."""
+        if not length:
+            return b""
+        data = await self._ask(_READ, offset, length, flags=_IN_ONE_CHUNK)
+        if len(data) != length:
+            raise self._gone(f"{len(data)} bytes came in place of {length}")
+        return data
+
+    async def write(self, offset: int, data: bytes | memoryview) -> None:
+        """Write data, which is durable after `flush`."""
+        if len(data):
+            await self._ask(_WRITE, offset, len(data), data=data)
+
+    async def zero(self, offset: int, length: int) -> None:
+        """Write zeros, which are durable after `flush`."""
+        end = offset + length
+        for start in range(offset, end, _SPAN_BYTES_MAX):
+            await self._ask(_WRITE_ZEROES, start, min(end - start, _SPAN_BYTES_MAX))
+
+    async def flush(self) -> None:
+        """Flush all writes to stable storage."""
+        await self._ask(_FLUSH, 0, 0)
+
+    async def status(self, offset: int, length: int) -> list[Run]:
+        """Return the metadata context's flags for the entire range."""
+        runs, end = [], offset + length
+        while offset < end:
+            payload = await self._ask(_BLOCK_STATUS, offset, min(end - offset, _SPAN_BYTES_MAX))
+            before = offset
+            for count, flags in _STATUS.iter_unpack(payload[4:]):
+                if offset < end:
+                    runs.append(Run(offset, min(count, end - offset), flags))
+                    offset += count
+            if offset == before:
+                raise self._gone("it told nothing of its blocks")
+        return runs
+
+    async def _ask(
+        self, kind: int, offset: int, length: int, *, flags: int = 0, data: bytes | memoryview = b""
+    ) -> bytes:
+        if self.lost.is_set():
+            raise self._gone("it was closed")
+        handle = next(self._handles)
+        answer: asyncio.Future[bytes] = self._loop.create_future()
+        self._waiting[handle] = answer
+        head = _REQUEST.pack(_REQUEST_MAGIC, flags, kind, handle, offset, length)
+        self._sender.submit(partial(self._send, head, data))
+        return await answer
+
+    def _send(self, head: bytes, data: bytes | memoryview) -> None:
+        try:
+            self._way.sendall(head)
+            if len(data):
+                self._way.sendall(data)
+        except OSError as error:
+            self._tell(self._lose, str(error))
+
+    def _receive(self) -> None:
+        unfinished: dict[int, bytes | OSError] = {}
+        try:
+            while True:
+                handle, done, outcome = _next_reply(self._way)
+                before = unfinished.pop(handle, b"")
+                if isinstance(before, OSError) or not outcome:
+                    outcome = before
+                if done:
+                    self._tell(self._answer, handle, outcome)
+                else:
+                    unfinished[handle] = outcome
+        except (OSError, EOFError, struct.error) as error:
+            self._tell(self._lose, str(error))
+
+    def _tell(self, function: Callable[..., None], *arguments: object) -> None:
+        with suppress(RuntimeError):  # the event loop has ended
+            self._loop.call_soon_threadsafe(function, *arguments)
+
+    def _answer(self, handle: int, outcome: bytes | OSError) -> None:
+        answer = self._waiting.pop(handle, None)
+        if answer is None or answer.done():
+            return
+        if not isinstance(outcome, OSError):
+            answer.set_result(outcome)
+        elif outcome.errno == errno.ESHUTDOWN:
+            answer.set_exception(self._gone("it ends"))
+        else:
+            code = Code.RESOURCE_EXHAUSTED if outcome.errno == errno.ENOSPC else None
+            message = f"{self._what}: {outcome.strerror}"
+            answer.set_exception(BlixardError(code or Code.FAILED_PRECONDITION, message))
+
+    def _lose(self, why: str) -> None:
+        self.lost.set()
+        waiting, self._waiting = self._waiting, {}
+        for answer in waiting.values():
+            if not answer.done():
+                answer.set_exception(self._gone(why))
+
+    def _gone(self, why: str) -> BlixardError:
+        return BlixardError(Code.CONFLICT, f"QEMU does not serve {self._what} any more: {why}")
+
+
+def dial(path: Path) -> socket.socket:
+    """Connect to a Unix socket. Raises OSError."""
+    path_fd = os.open(path, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)
+    connection = socket.socket(socket.AF_UNIX)
+    try:
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
+        connection.settimeout(HANDSHAKE_SECONDS)
+        # Follows no symlink and avoids the path limit.
+        connection.connect(f"/proc/self/fd/{path_fd}")
+    except OSError:
+        connection.close()
+        raise
+    finally:
+        os.close(path_fd)
+    return connection
+
+
+def _shake_hands(way: socket.socket, export: str, context: str) -> int:
+    """Negotiate the export and context, and return the export's size."""
+    if _GREETING.unpack(_exactly(way, _GREETING.size))[:2] != (b"NBDMAGIC", b"IHAVEOPT"):
+        raise EOFError("it does not speak NBD")
+    way.sendall(struct.pack(">I", _FIXED_NEWSTYLE))
+    _option(way, _STRUCTURED_REPLY, b"")
+    if context:
+        request = _counted(export) + struct.pack(">I", 1) + _counted(context)
+        if not any(kind == _META_CONTEXT for kind, _ in _option(way, _SET_META_CONTEXT, request)):
+            raise EOFError(f"it does not tell {context}")
+    for kind, payload in _option(way, _GO, _counted(export) + b"\0\0"):
+        if kind == _INFO and payload[:2] == b"\0\0":
+            way.settimeout(None)
+            return int.from_bytes(payload[2:10], "big")
+    raise EOFError("it does not tell its size")
+
+
+def _option(way: socket.socket, option: int, data: bytes) -> list[tuple[int, bytes]]:
+    way.sendall(_OPTION.pack(b"IHAVEOPT", option, len(data)) + data)
+    replies: list[tuple[int, bytes]] = []
+    while True:
+        _, _, kind, length = _OPTION_REPLY.unpack(_exactly(way, _OPTION_REPLY.size))
+        payload = _exactly(way, length)
+        if kind & _REFUSED:
+            raise EOFError(payload.decode(errors="replace") or f"it refuses option {option}")
+        if kind == _ACK:
+            return replies
+        replies.append((kind, payload))
+
+
+def _next_reply(way: socket.socket) -> tuple[int, bool, bytes | OSError]:
+    """Read a reply. Return its handle, whether it is the final chunk, and its payload or error."""
+    magic, error_or_flags, handle = _REPLY.unpack(_exactly(way, _REPLY.size))
+    if magic == _SIMPLE_MAGIC:
+        return (
+            handle,
+            True,
+            OSError(error_or_flags, os.strerror(error_or_flags)) if error_or_flags else b"",
+        )
+    if magic != _CHUNK_MAGIC:
+        raise EOFError("it does not speak NBD")
+    done, kind = bool(error_or_flags >> 16 & _DONE), error_or_flags & 0xFFFF
+    length = int.from_bytes(_exactly(way, 4), "big")
+    if kind == _DATA_CHUNK:
+        _exactly(way, 8)  # the offset, which equals the requested offset
+        return handle, done, _exactly(way, length - 8)
+    payload = _exactly(way, length)
+    if kind & _ERROR_CHUNK:
+        number = int.from_bytes(payload[:4], "big")
+        return handle, done, OSError(number, os.strerror(number))
+    return handle, done, payload if kind == _STATUS_CHUNK else b""
+
+
+def _exactly(way: socket.socket, count: int) -> bytes:
+    if not 0 <= count <= _CHUNK_BYTES_MAX:
+        raise EOFError(f"it announces {count} bytes")
+    data = b""
+    while len(data) < count:
+        more = way.recv(count - len(data), socket.MSG_WAITALL)
+        if not more:
+            raise EOFError("it has hung up")
+        data += more
+    return data
+
+
+def _counted(text: str) -> bytes:
+    return struct.pack(">I", len(text.encode())) + text.encode()

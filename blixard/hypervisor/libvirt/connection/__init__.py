@@ -1,0 +1,1 @@
+"""Connections to libvirtd, with their threads, timeouts and errors. Start with `main`."""

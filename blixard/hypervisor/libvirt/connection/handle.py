@@ -1,0 +1,86 @@
+"""Wraps a libvirt connection so that it closes only after its running calls have finished."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable
+from functools import partial
+from typing import Any, TypeVar
+
+import libvirt
+
+from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS
+from blixard.model.errors import BlixardError, Code
+
+T = TypeVar("T")
+
+_log = logging.getLogger(__name__)
+
+
+class Line:
+    """An open virConnect and the IDs of its event callbacks. Every method blocks.
+
+    virConnectClose frees memory that calls in other threads still use, and libvirt leaves the
+    waiting to its caller. This matters when a dead connection is closed while calls on it are about
+    to fail.
+
+    :param lost: called when a call finds the connection dead. libvirt's close callback is not
+        enough: it may never fire if several calls are running when libvirtd stops responding.
+    """
+
+    def __init__(
+        self, connect: Any, callback_ids: tuple[int, ...], lost: Callable[[], object]
+    ) -> None:
+        self._connect = connect
+        self._lost = lost
+        self._callback_ids = callback_ids
+        self._lock = threading.Lock()
+        self._calls = 0
+        self._leaving = False
+
+    def call(self, function: Callable[[Any], T]) -> T:
+        """Return `function(virConnect)`. Raises UNAVAILABLE after `hang_up`."""
+        with self._lock:
+            if self._leaving:
+                raise BlixardError(
+                    Code.UNAVAILABLE,
+                    "the connection to libvirt was lost",
+                    retry_after=RETRY_AFTER_SECONDS,
+                )
+            self._calls += 1
+        try:
+            return function(self._connect)
+        except libvirt.libvirtError:
+            if not self._connect.isAlive():  # a local check that makes no RPC
+                self._lost()
+            raise
+        finally:
+            with self._lock:
+                self._calls -= 1
+                last = self._may_close()
+            if last:
+                self._close()
+
+    def hang_up(self) -> None:
+        """Reject new calls, and close the connection when the running calls have finished."""
+        with self._lock:
+            first, self._leaving = not self._leaving, True
+            last = first and self._may_close()
+        if last:
+            self._close()
+
+    def _may_close(self) -> bool:
+        return self._leaving and self._calls == 0
+
+    def _close(self) -> None:
+        """Deregister the callbacks and close. Errors from a dead connection are ignored."""
+        for cleanup in (
+            *(partial(self._connect.domainEventDeregisterAny, id_) for id_ in self._callback_ids),
+            self._connect.unregisterCloseCallback,
+            self._connect.close,
+        ):
+            try:
+                cleanup()
+            except libvirt.libvirtError as error:
+                _log.debug("while disconnecting from libvirt: %s", error)

@@ -1,0 +1,31 @@
+"""Queries the versions of libvirtd and its hypervisor over a short-lived connection."""
+
+from __future__ import annotations
+
+import libvirt
+
+from blixard.hypervisor.libvirt.connection.errors import translate
+
+
+def versions(uri: str) -> tuple[str, str]:
+    """Return libvirt's version, and the hypervisor's name and version. Blocking.
+
+    :raises BlixardError: if the connection fails.
+    """
+    # Keep libvirt from printing the errors that it also raises.
+    libvirt.registerErrorHandler(lambda _, __: None, None)
+    try:
+        connect = libvirt.openReadOnly(uri)
+        try:
+            daemon, hypervisor = connect.getLibVersion(), connect.getVersion()
+            kind: str = connect.getType()
+        finally:
+            connect.close()
+    except libvirt.libvirtError as error:
+        raise translate(error, "be reached") from error
+    return dotted(daemon), f"{kind} {dotted(hypervisor)}"
+
+
+def dotted(number: int) -> str:
+    """Format a libvirt version number: 9000000 is 9.0.0."""
+    return f"{number // 1_000_000}.{number // 1000 % 1000}.{number % 1000}"

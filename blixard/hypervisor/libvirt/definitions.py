@@ -1,0 +1,186 @@
+"""Reads domain definitions and metadata without waiting for the guest.
+
+libvirt returns a domain's state and metadata, including the mark, even if QEMU hangs. The full XML
+is different: in libvirt 11.3, unlike 9.0, virDomainGetXMLDesc waits up to 30 s while any client's
+call is waiting for QEMU. This module therefore reads the XML only when QEMU is idle and otherwise
+uses a cached copy, so that a hung QEMU never blocks the observation of any domain.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Mapping
+from typing import Any
+from xml.etree.ElementTree import fromstring
+
+import libvirt
+from msgspec.structs import replace
+
+from blixard.hypervisor.contract.backend import Accelerator
+from blixard.hypervisor.libvirt.connection.errors import (
+    RETRY_AFTER_SECONDS,
+    is_lost,
+    is_no_domain,
+    is_no_metadata,
+    is_wrong_state,
+)
+from blixard.hypervisor.libvirt.xml.domain import Definition, read_definition
+from blixard.hypervisor.libvirt.xml.metadata import (
+    NAMESPACE,
+    REVERT_NAMESPACE,
+    Mark,
+    number,
+    read_mark,
+)
+from blixard.model.errors import BlixardError, Code
+
+BUSY_SECONDS = 1.0
+"""A healthy QEMU responds within milliseconds. After this time it is treated as hung."""
+
+_ASK_AGAIN_SECONDS = 0.02
+_INACTIVE = libvirt.VIR_DOMAIN_XML_INACTIVE
+
+# libvirt blocks most other calls on a domain while it writes the guest's memory. The pause reason
+# "migration" is omitted, because a guest that was restored and left paused has it too.
+_WRITING_MEMORY = {
+    libvirt.VIR_DOMAIN_PAUSED_SAVE,
+    libvirt.VIR_DOMAIN_PAUSED_DUMP,
+    libvirt.VIR_DOMAIN_PAUSED_SNAPSHOT,
+}
+
+_log = logging.getLogger(__name__)
+
+
+def mark_of(domain: Any, *, live: bool = False) -> Mark | None:
+    """Return the mark of the persistent or live definition; None if there is no mark.
+
+    For a guest that was undefined while running, the live mark serves as both.
+    """
+    found = _metadata(domain, NAMESPACE, live=live)
+    return None if found is None else read_mark(found)
+
+
+def revert_noted(domain: Any) -> int:
+    """Return the revert request number in the persistent definition; 0 if there is none."""
+    found = _metadata(domain, REVERT_NAMESPACE, live=False)
+    return 0 if found is None else number(found.get("order", ""))
+
+
+def _metadata(domain: Any, namespace: str, *, live: bool) -> Mapping[str, str] | None:
+    """Return the attributes of one of Blixard's metadata elements, or None."""
+    persistent, running = libvirt.VIR_DOMAIN_AFFECT_CONFIG, libvirt.VIR_DOMAIN_AFFECT_LIVE
+    for where in (running,) if live else (persistent, running):
+        try:
+            text = domain.metadata(libvirt.VIR_DOMAIN_METADATA_ELEMENT, namespace, where)
+        except libvirt.libvirtError as error:
+            if is_no_metadata(error):
+                return None
+            if not is_wrong_state(error):  # the domain is off, or has no persistent definition
+                raise
+        else:
+            # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
+            return fromstring(text).attrib  # noqa: S314
+    return None
+
+
+def is_held_up(domain: Any) -> bool:
+    """Return whether a call that needs the domain's QEMU would have to wait.
+
+    Blocks for up to BUSY_SECONDS, since libvirt has no event for the end of a call.
+    """
+    state, reason = domain.state()
+    if state == libvirt.VIR_DOMAIN_PAUSED and reason in _WRITING_MEMORY:
+        return True
+    until = time.monotonic() + BUSY_SECONDS
+    while True:
+        try:
+            control, _, milliseconds = domain.controlInfo()
+        except libvirt.libvirtError as error:
+            if is_wrong_state(error):
+                return False  # the domain is off
+            raise
+        if control == libvirt.VIR_DOMAIN_CONTROL_OK:
+            return False
+        if milliseconds >= BUSY_SECONDS * 1000 or time.monotonic() >= until:
+            return True
+        time.sleep(_ASK_AGAIN_SECONDS)
+
+
+def definition_xml(domain: Any, *, live: bool = False) -> str:
+    """Return the persistent or live definition.
+
+    Raises UNAVAILABLE if libvirt would wait for the guest.
+    """
+    if is_held_up(domain):
+        raise BlixardError(
+            Code.UNAVAILABLE,
+            f"the definition of domain {domain.name()} cannot be read while its QEMU does not "
+            "answer",
+            retry_after=RETRY_AFTER_SECONDS,
+        )
+    xml: str = domain.XMLDesc(0 if live else _INACTIVE)
+    return xml
+
+
+class Definitions:
+    """Reads and caches the definitions of managed domains. Used by several threads.
+
+    :param accelerator: the accelerator that new definitions are written for.
+    """
+
+    def __init__(self, accelerator: Accelerator) -> None:
+        self._accelerator = accelerator
+        self._read: dict[tuple[str, bool], Definition] = {}
+
+    def has_other_accelerator(self, definition: Definition) -> bool:
+        """Return whether the definition was written while the node had another accelerator."""
+        return definition.accelerator not in {None, self._accelerator}
+
+    def read(self, domain: Any, *, live: bool) -> Definition | None:
+        """Return the persistent or live definition; None if it has no mark.
+
+        If the XML cannot be read now, return the cached definition, updated with the values that
+        libvirt reports without waiting.
+        """
+        try:
+            if not is_held_up(domain):
+                found = read_definition(domain.XMLDesc(0 if live else _INACTIVE))
+                if found is not None:
+                    self._read[found.uuid, live] = found
+                return found
+        except libvirt.libvirtError as error:
+            if is_no_domain(error) or is_lost(error):
+                raise
+            _log.info("cannot read the definition of domain %s: %s", domain.name(), error)
+        return self._remembered(domain, live=live)
+
+    def forget(self, uuid: str) -> None:
+        """Drop the cached definitions of a removed domain."""
+        for live in (False, True):
+            self._read.pop((uuid, live), None)
+
+    def _remembered(self, domain: Any, *, live: bool) -> Definition | None:
+        mark = mark_of(domain, live=live)
+        if mark is None:
+            return None
+        uuid = domain.UUIDString()
+        known = self._read.get((uuid, live))
+        known = known or Definition(
+            uuid=uuid, name="", revision=0, directory="", owner="", cards=()
+        )
+        _, max_kib, memory_kib, vcpus, _ = domain.info()
+        return replace(
+            known,
+            name=domain.name(),
+            revision=mark.revision,
+            directory=mark.directory,
+            owner=mark.owner,
+            boot_revision=mark.boot_revision,
+            platform=mark.platform,
+            addresses=mark.addresses,
+            reverting=revert_noted(domain),
+            vcpus=vcpus,
+            memory_kib=memory_kib,
+            max_memory_kib=max_kib,
+        )

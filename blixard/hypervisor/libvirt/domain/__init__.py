@@ -1,0 +1,1 @@
+"""Defines, observes, starts and changes domains. Start with `lifecycle`."""

@@ -1,0 +1,154 @@
+"""Hot-plugs volumes and changes CD-ROM media in a running guest.
+
+Every function blocks and may raise libvirtError. ``running``, and an untyped ``domain``, is a
+virDomain.
+"""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Any
+from xml.etree.ElementTree import Element, fromstring, tostring
+
+import libvirt
+
+from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
+from blixard.hypervisor.disks.volume_files import usable_size
+from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS
+from blixard.hypervisor.libvirt.xml import disks as disks_xml
+from blixard.hypervisor.libvirt.xml.domain import Cache
+from blixard.model.errors import BlixardError, Code
+from blixard.model.hardware import DiskBus
+
+# libvirt waits five seconds for each detach, and the total must stay below the call timeout.
+_DETACHING_SECONDS = 15.0
+_LIVE = libvirt.VIR_DOMAIN_AFFECT_LIVE
+
+
+def update_disks(running: Any, domain: Domain, cache: Cache) -> None:
+    """Detach and attach volumes and change media until the running guest matches `domain`.
+
+    Raises UNAVAILABLE, naming the devices, if the guest has not yet released a volume or disc.
+    Raises FAILED_PRECONDITION if the guest has no free port for another disk.
+    """
+    root = _live(running)
+    wanted = {disk.path: disk for disk in domain.disks}
+    attached = dict(disks_xml.volumes(root))
+    held = _detach(running, {path: attached[path] for path in attached.keys() - wanted.keys()})
+    for disk in domain.disks:
+        if disk.path not in attached:
+            _attach(running, disk, cache)
+    held += _change_disc(running, domain.cdrom)
+    if disks_xml.has_drive(root, disks_xml.DRIVERS):  # otherwise it is added at the next start
+        held += _change_disc(running, domain.drivers, disks_xml.DRIVERS)
+    if held:
+        raise BlixardError(
+            Code.UNAVAILABLE,
+            f"the guest of {domain.name} has not let go of {', '.join(held)} yet: "
+            "unmount there what it holds, or restart it",
+            retry_after=RETRY_AFTER_SECONDS,
+        )
+
+
+def check_volumes(domain: Any) -> None:
+    """Raise FAILED_PRECONDITION, naming the file, for a volume that would make a start fail."""
+    root = _parsed(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
+    for path, disk in disks_xml.volumes(root):
+        try:
+            usable_size(Path(path))
+        except BlixardError as error:
+            raise BlixardError(
+                error.code, f"volume {disks_xml.volume_name(disk)}: {error.message}"
+            ) from error
+
+
+def has_volumes(domain: Any) -> bool:
+    """Return whether the persistent definition has volumes."""
+    root = _parsed(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
+    return any(True for _ in disks_xml.volumes(root))
+
+
+def resize_live(domain: Any, path: str, size_bytes: int) -> bool:
+    """Grow a running guest's volume. Return False if the guest is off or lacks the volume."""
+    if not domain.isActive():
+        return False
+    disk = dict(disks_xml.volumes(_live(domain))).get(path)
+    if disk is None:
+        return False
+    domain.blockResize(disks_xml.target(disk), size_bytes, libvirt.VIR_DOMAIN_BLOCK_RESIZE_BYTES)
+    return True
+
+
+def _detach(running: Any, leaving: dict[str, Element]) -> list[str]:
+    """Detach the volumes, and return descriptions of those that the guest still holds."""
+    until = time.monotonic() + _DETACHING_SECONDS
+    for path in sorted(leaving):
+        if time.monotonic() > until:
+            break
+        try:
+            running.detachDeviceFlags(_text(leaving[path]), _LIVE)
+        except libvirt.libvirtError:
+            # The detach is already pending or complete. The live XML below shows which.
+            if not running.isActive():
+                return []
+    if not leaving:
+        return []
+    left = dict(disks_xml.volumes(_live(running)))
+    still = sorted(leaving.keys() & left.keys())
+    return [f"volume {disks_xml.volume_name(left[path])}" for path in still]
+
+
+def _attach(running: Any, disk: Disk, cache: Cache) -> None:
+    usable_size(Path(disk.path))
+    root = _live(running)
+    bus = disks_xml.bus_of(root)
+    if bus is DiskBus.SATA:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"the running guest has SATA disks: restart it to attach volume {disk.name}",
+        )
+    element = disks_xml.disk_element(disk, disks_xml.free_target(root), cache.value, bus)
+    disks_xml.copy_queues(root, element)
+    try:
+        running.attachDeviceFlags(_text(element), _LIVE)
+    except libvirt.libvirtError as error:
+        if "PCI" not in str(error):  # present in every translation of the message
+            raise
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"the running guest has no port left for volume {disk.name}: restart it to attach it",
+        ) from error
+
+
+def _change_disc(running: Any, cdrom: Cdrom | None, drive: str = disks_xml.CDROM) -> list[str]:
+    """Change a drive's media. Return a description of the disc if the guest has locked it."""
+    root = _live(running)
+    if disks_xml.disc(root, drive) == ("" if cdrom is None else cdrom.path):
+        return []
+    if not disks_xml.has_drive(root, drive):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            "the running guest has no CD-ROM drive: restart it to get one",
+        )
+    try:
+        running.updateDeviceFlags(_text(disks_xml.cdrom_element(cdrom, drive)), _LIVE)
+    except libvirt.libvirtError as error:
+        # A guest locks the tray while the disc is mounted. QEMU has no error code for this.
+        if "tray" not in str(error):
+            raise
+        return ["the disc in its CD-ROM drive"]
+    return []
+
+
+def _live(domain: Any) -> Element:
+    return _parsed(domain.XMLDesc())
+
+
+def _parsed(xml: str) -> Element:
+    # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
+    return fromstring(xml)  # noqa: S314
+
+
+def _text(element: Element) -> str:
+    return tostring(element, encoding="unicode")

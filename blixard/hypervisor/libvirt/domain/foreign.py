@@ -1,0 +1,227 @@
+"""Inspects foreign domains and checks whether their disks can be adopted.
+
+Only `discard` changes a domain. Functions that take a ``virConnect`` block and may raise
+libvirtError. XML reference: https://libvirt.org/formatdomain.html
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+from xml.etree.ElementTree import Element
+
+import libvirt
+from msgspec.structs import replace
+
+from blixard.foreign_vms import libvirt_domain
+from blixard.foreign_vms.machine import Machine, Part
+from blixard.foreign_vms.text import tree
+from blixard.hypervisor.contract.adoption import Left, adoptable, discardable, nothing_left
+from blixard.hypervisor.disks.overlay import read_header
+from blixard.hypervisor.host.check import DISKS_MAX
+from blixard.hypervisor.host.hidden_paths import why_missing
+from blixard.hypervisor.libvirt.connection.errors import is_no_domain
+from blixard.hypervisor.libvirt.definitions import is_held_up, mark_of
+from blixard.hypervisor.libvirt.domain.lifecycle import UNDEFINE_ALL, clear_volumes
+from blixard.hypervisor.libvirt.xml.disks import target
+from blixard.hypervisor.libvirt.xml.domain import root_disk_path
+from blixard.model.errors import BlixardError, Code
+from blixard.model.foreign import ForeignDomain
+
+CHAIN_MAX = 64
+_FORMATS = ("raw", "qcow2")
+_BY_IMPORT = "give the output of virsh dumpxml to blixard vm import, which reads"
+
+
+def foreign(connect: Any, /, *, owner: str, left: Left = nothing_left) -> tuple[ForeignDomain, ...]:
+    """Return all unmanaged and orphaned domains, sorted by name."""
+    found = (_foreign(domain, owner, left) for domain in connect.listAllDomains())
+    return tuple(
+        sorted((entry for entry in found if entry is not None), key=lambda entry: entry.name)
+    )
+
+
+def discard(connect: Any, /, *, name: str, owner: str, left: Left) -> str:
+    """Undefine a stopped, orphaned domain. Return its directory for the caller to remove."""
+    discardable(foreign(connect, owner=owner, left=left), name)
+    domain = connect.lookupByName(name)
+    if domain.isActive():
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"domain {name} is on: virsh shutdown {name}, or virsh destroy {name}, comes first",
+            field="domain",
+        )
+    mark = mark_of(domain)
+    assert mark is not None, "what is left over bears a mark"
+    clear_volumes(domain)
+    domain.undefineFlags(UNDEFINE_ALL)
+    return mark.directory
+
+
+def describe(
+    connect: Any, /, *, name: str, owner: str, left: Left = nothing_left
+) -> tuple[ForeignDomain, Machine]:
+    """Describe a domain that can be adopted now. Raises as `adoptable` does."""
+    domain = adoptable(foreign(connect, owner=owner, left=left), name)
+    machine = libvirt_domain.read(_parse(connect.lookupByName(name), left_over=domain.left_over))
+    return domain, replace(machine, disks=tuple(map(_measured, machine.disks)))
+
+
+def _measured(disk: Part) -> Part:
+    path = Path(disk.file)
+    header = read_header(path) if disk.format == "qcow2" else None
+    return replace(disk, size_bytes=path.stat().st_size if header is None else header.size_bytes)
+
+
+def _foreign(domain: Any, owner: str, left: Left) -> ForeignDomain | None:
+    try:
+        mark = mark_of(domain)
+        left_over = mark is not None and left(domain.UUIDString(), mark.directory)
+        if mark is not None and mark.owner == owner and not left_over:
+            return None
+        if is_held_up(domain):
+            return _hanging(domain, left_over=left_over)
+        root = _parse(domain, left_over=left_over)
+        state = _state_problem(domain)
+    except libvirt.libvirtError as error:
+        if is_no_domain(error):
+            return None
+        raise
+    disks = libvirt_domain.hard_disks(root)
+    paths = tuple(map(_path, disks))
+    marked = "" if mark is None or left_over else "it belongs to another Blixard node"
+    return ForeignDomain(
+        name=domain.name(),
+        uuid=domain.UUIDString(),
+        vcpus=int(root.findtext("vcpu", "1")),
+        memory_mib=libvirt_domain.memory_mib(root),
+        macs=tuple(mac.get("address", "") for mac in root.iterfind("devices/interface/mac")),
+        disk_path=paths[0] if paths else "",
+        disk_paths=paths,
+        problem=marked or platform_problem(root) or _disks_problem(disks) or state,
+        left_over=left_over,
+    )
+
+
+def _hanging(domain: Any, *, left_over: bool) -> ForeignDomain:
+    """Describe a domain whose QEMU hangs, without reading its XML."""
+    _, max_kib, _, vcpus, _ = domain.info()
+    return ForeignDomain(
+        name=domain.name(),
+        uuid=domain.UUIDString(),
+        vcpus=vcpus,
+        memory_mib=max_kib // 1024,
+        macs=(),
+        disk_path="",
+        problem="it is on, and its QEMU does not answer: shut it down first",
+        left_over=left_over,
+    )
+
+
+def _parse(domain: Any, *, left_over: bool) -> Element:
+    """Parse the persistent definition, resolving storage pool volumes to their files.
+
+    :param left_over: keep only the root disk. An orphaned domain's volumes are reported separately,
+        and its seed is not adopted.
+    """
+    root = tree(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
+    for devices in root.iterfind("devices"):
+        for disk in devices.findall("disk"):
+            if left_over and _path(disk) != root_disk_path(root):
+                devices.remove(disk)
+            elif disk.get("type") == "volume":
+                _resolve(domain.connect(), disk)
+    return root
+
+
+def _resolve(connect: Any, disk: Element) -> None:
+    for source in disk.iterfind("source"):
+        with suppress(libvirt.libvirtError):  # without its pool, the disk is reported as not a file
+            pool = connect.storagePoolLookupByName(source.get("pool", ""))
+            volume = pool.storageVolLookupByName(source.get("volume", ""))
+            if volume.info()[0] == libvirt.VIR_STORAGE_VOL_FILE:
+                source.set("file", volume.path())
+                disk.set("type", "file")
+
+
+def _state_problem(domain: Any) -> str:
+    if domain.isActive():
+        return "it is on: shut it down first"
+    return "it has a saved state: start it and shut it down" if domain.hasManagedSaveImage() else ""
+
+
+def platform_problem(root: Element) -> str:
+    """Return why Blixard cannot provide the machine that a definition describes; or ''."""
+    if problem := libvirt_domain.platform_problem(root):
+        return problem
+    return "it has devices of the host" if root.find("devices/hostdev") is not None else ""
+
+
+def _path(disk: Element) -> str:
+    found = disk.find("source")
+    return "" if found is None else found.get("file", "")
+
+
+def _disk_format(disk: Element) -> str:
+    driver = disk.find("driver")
+    return "" if driver is None else driver.get("type", "")
+
+
+def _disks_problem(disks: list[Element]) -> str:
+    if not 1 <= len(disks) <= DISKS_MAX + 1:
+        return f"it has {len(disks)} disks; 1 to {DISKS_MAX + 1} can be taken over"
+    return next(filter(None, map(_disk_problem, disks)), "")
+
+
+def _disk_problem(disk: Element) -> str:
+    path, format_ = _path(disk), _disk_format(disk)
+    if disk.get("type") != "file" or not path:
+        return f"its disk {target(disk)} is no file: {_BY_IMPORT} block devices too"
+    if format_ not in _FORMATS:
+        return (
+            f"its disk's format is {format_ or 'not stated'}; raw and qcow2 can be taken over: "
+            f"{_BY_IMPORT} vmdk, vdi, vhd and vhdx too"
+        )
+    if disk.find("source/slices") is not None or disk.find(".//encryption") is not None:
+        return "its disk is encrypted, or a slice of a file"
+    try:
+        return _chain_problem(Path(path), format_)
+    except (OSError, BlixardError) as error:
+        return f"its disk cannot be read: {error}"
+
+
+def _chain_problem(path: Path, format_: str) -> str:
+    """Return why a disk and its backing chain are unsafe to read; or ''.
+
+    A backing file without an explicit format would be probed, and a raw file that a guest could
+    write can pose as any format.
+    """
+    for _ in range(CHAIN_MAX):
+        if not path.is_file():
+            return f"its disk {path} {why_missing(path)}"
+        header = read_header(path) if format_ == "qcow2" else None
+        if header is None or not header.backing_path:
+            return ""
+        if header.backing_format not in _FORMATS:
+            return (
+                f"{path} does not state the format of {header.backing_path}, which it is based on"
+            )
+        if ":" in header.backing_path.partition("/")[0]:
+            return f"{path} is based on {header.backing_path}, which is no file"
+        path, format_ = path.parent / header.backing_path, header.backing_format
+    return f"its disk is based on more than {CHAIN_MAX} others"
+
+
+def unchanged_since(path: Path, before: os.stat_result) -> None:
+    """Raise CONFLICT if the file was written or replaced since `before`."""
+    now = path.stat()
+    if (now.st_ino, now.st_size, now.st_mtime_ns) != (
+        before.st_ino,
+        before.st_size,
+        before.st_mtime_ns,
+    ):
+        raise BlixardError(
+            Code.CONFLICT, f"the disk {path} was written while it was read: was its domain started?"
+        )

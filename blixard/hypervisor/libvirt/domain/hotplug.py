@@ -1,0 +1,85 @@
+"""Hot-plugs changes into a running guest. Every function blocks and may raise libvirtError."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import libvirt
+
+from blixard.hypervisor.contract.backend import Domain
+from blixard.hypervisor.libvirt.connection.errors import is_wrong_state
+from blixard.hypervisor.libvirt.domain.disks import update_disks
+from blixard.hypervisor.libvirt.domain.lookup import our_domain
+from blixard.hypervisor.libvirt.domain.resize import resize
+from blixard.hypervisor.libvirt.networks.nics import bring, renew
+from blixard.hypervisor.libvirt.pci_addresses import settle
+from blixard.hypervisor.libvirt.xml.domain import MARK_PREFIX, Cache, mark_xml, read_definition
+from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
+from blixard.hypervisor.libvirt.xml.nics import has_boot_roms, kept_addresses
+from blixard.hypervisor.networks.table import NetworkTable
+from blixard.model.errors import BlixardError, Code
+
+
+def update(
+    connect: Any, /, *, domain: Domain, owner: str, networks: NetworkTable, cache: Cache
+) -> None:
+    """Apply all hot-pluggable changes, then record the new revision in the live mark.
+
+    A device that the guest does not release does not block the other changes. The revision is
+    recorded last, so that after a crash all changes are checked again.
+    """
+    running = our_domain(connect, domain.uuid, owner)
+    if not running.isActive():
+        return
+    try:
+        live = read_definition(running.XMLDesc())
+        boot_revision, platform = (0, 0) if live is None else (live.boot_revision, live.platform)
+        addresses = kept_addresses(domain.nics)
+        each(
+            lambda: bring(
+                connect, running, domain.nics, networks, owner, boot_roms=has_boot_roms(domain)
+            ),
+            lambda: _resize(running, domain),
+            lambda: update_disks(running, domain, cache),
+            lambda: settle(connect, running),
+        )
+        if live is not None:
+            renew(running, live, addresses)
+        running.setMetadata(
+            libvirt.VIR_DOMAIN_METADATA_ELEMENT,
+            mark_xml(domain, owner, boot_revision=boot_revision, platform=platform),
+            MARK_PREFIX,
+            NAMESPACE,
+            libvirt.VIR_DOMAIN_AFFECT_LIVE,
+        )
+    except libvirt.libvirtError as error:
+        if not (is_wrong_state(error) and not running.isActive()):
+            raise
+
+
+def each(*steps: Callable[[], None]) -> None:
+    """Run every step, even if other steps fail.
+
+    :raises BlixardError: the error of a single failed step. For several, an error with all their
+        messages, and the code UNAVAILABLE if any step had that code.
+    """
+    failed: list[BlixardError] = []
+    for step in steps:
+        try:
+            step()
+        except BlixardError as error:
+            failed.append(error)
+    if not failed:
+        return
+    first = next((error for error in failed if error.code is Code.UNAVAILABLE), failed[0])
+    if len(failed) == 1:
+        raise first
+    message = "; ".join(error.message for error in failed)
+    raise BlixardError(first.code, message, retry_after=first.retry_after) from first
+
+
+def _resize(running: Any, domain: Domain) -> None:
+    live = read_definition(running.XMLDesc())
+    if live is not None:
+        resize(running, live, domain)

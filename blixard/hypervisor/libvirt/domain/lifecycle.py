@@ -1,0 +1,264 @@
+"""Defines, starts, stops and removes domains over an open connection.
+
+Every function blocks, may raise libvirtError, and is idempotent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import Path
+from typing import Any, Protocol
+
+import libvirt
+
+from blixard.hypervisor.contract.backend import Domain, DomainState
+from blixard.hypervisor.libvirt.connection.errors import (
+    is_no_domain,
+    is_no_snapshot,
+    is_wrong_state,
+)
+from blixard.hypervisor.libvirt.definitions import is_held_up
+from blixard.hypervisor.libvirt.domain.disks import check_volumes, has_volumes, resize_live
+from blixard.hypervisor.libvirt.domain.firmware import firmware_looked_for
+from blixard.hypervisor.libvirt.domain.lookup import (
+    check_directory,
+    definition_of,
+    look_up,
+    our_domain,
+)
+from blixard.hypervisor.libvirt.domain.observe import disk_size
+from blixard.hypervisor.libvirt.domain.states import domain_state
+from blixard.hypervisor.libvirt.networks.dhcp import keep
+from blixard.hypervisor.libvirt.networks.host import prepare
+from blixard.hypervisor.libvirt.pci_addresses import keeping_places
+from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK
+from blixard.hypervisor.libvirt.xml.nics import kept_addresses
+from blixard.hypervisor.networks.table import NetworkTable
+from blixard.model.errors import BlixardError, Code
+
+UNDEFINE_ALL = (
+    libvirt.VIR_DOMAIN_UNDEFINE_MANAGED_SAVE
+    | libvirt.VIR_DOMAIN_UNDEFINE_SNAPSHOTS_METADATA
+    | libvirt.VIR_DOMAIN_UNDEFINE_CHECKPOINTS_METADATA
+    | libvirt.VIR_DOMAIN_UNDEFINE_NVRAM
+)
+
+UNDEFINE_ALONE = (
+    UNDEFINE_ALL & ~libvirt.VIR_DOMAIN_UNDEFINE_NVRAM | libvirt.VIR_DOMAIN_UNDEFINE_KEEP_NVRAM
+)
+"""Flags that undefine a domain but keep the files in its directory."""
+
+
+class Function(Protocol):
+    """A function that acts on one managed domain and returns nothing."""
+
+    def __call__(self, connect: Any, /, *, uuid: str, owner: str) -> None: ...
+
+
+def define(
+    connect: Any, /, *, domain: Domain, xml: str, owner: str, network: str, known: str = ""
+) -> None:
+    """Create or replace the persistent definition, and update its DHCP reservations.
+
+    libvirt validates the XML against its schema.
+
+    :param network: the libvirt network behind ``nat``.
+    :param known: a migrated domain's definition on the source, whose PCI addresses are kept.
+
+    Raises FAILED_PRECONDITION if the host does not have the firmware.
+    """
+    found = look_up(connect, domain.uuid, owner)
+    had = {} if found is None or found.mark is None else found.mark.addresses
+    with firmware_looked_for():
+        connect.defineXMLFlags(
+            keeping_places(connect, xml, known), libvirt.VIR_DOMAIN_DEFINE_VALIDATE
+        )
+    kept = kept_addresses(domain.nics)
+    keep(connect, network, owner, kept, had.keys() - kept.keys())
+
+
+def start(connect: Any, /, *, uuid: str, owner: str, networks: NetworkTable) -> None:
+    """Boot, or resume when paused."""
+    domain = our_domain(connect, uuid, owner)
+    state, _ = domain_state(*domain.state())
+    if state is DomainState.PAUSED:
+        _let_go_on(domain)
+    elif state is not DomainState.RUNNING:
+        definition = definition_of(domain)
+        prepare(connect, definition.cards, networks, owner, definition.addresses)
+        check_volumes(domain)
+        with firmware_looked_for():
+            _unless_so(domain.create, lambda: _is(domain, DomainState.RUNNING))
+
+
+def shutdown(connect: Any, /, *, uuid: str, owner: str) -> None:
+    """Press the ACPI power button. The guest agent is not used, because it could block.
+
+    libvirt can signal only a running guest, so a paused guest is resumed first. A guest that pauses
+    again immediately, because of a full disk, is treated as ignoring the button. So is a guest
+    whose QEMU hangs, because every further press would block as well.
+    """
+    domain = our_domain(connect, uuid, owner)
+    if is_held_up(domain):
+        return
+    _let_go_on(domain)
+    if domain.isActive():
+        _unless_so(
+            lambda: domain.shutdownFlags(libvirt.VIR_DOMAIN_SHUTDOWN_ACPI_POWER_BTN),
+            lambda: not _is(domain, DomainState.RUNNING),
+        )
+
+
+def destroy(connect: Any, /, *, uuid: str, owner: str) -> None:
+    """Send SIGTERM and then SIGKILL to QEMU. Return when the process has exited."""
+    domain = our_domain(connect, uuid, owner)
+    if domain.isActive():
+        _unless_so(domain.destroy, lambda: not domain.isActive())
+
+
+def pause(connect: Any, /, *, uuid: str, owner: str) -> None:
+    """Pause the vCPUs. Do nothing if the guest is off or already paused for any reason."""
+    domain = our_domain(connect, uuid, owner)
+    if _is(domain, DomainState.RUNNING):
+        _unless_so(domain.suspend, lambda: not _is(domain, DomainState.RUNNING))
+
+
+def resume(connect: Any, /, *, uuid: str, owner: str) -> None:
+    """Resume a paused guest."""
+    _let_go_on(our_domain(connect, uuid, owner))
+
+
+def reset(connect: Any, /, *, uuid: str, owner: str) -> None:
+    """Press the reset button, then resume the guest, because QEMU keeps it paused otherwise."""
+    domain = our_domain(connect, uuid, owner)
+    if domain.isActive():
+        _unless_so(domain.reset, lambda: not domain.isActive())
+    _let_go_on(domain)
+
+
+def is_shorter(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> bool:
+    """Return whether the root disk is below `size_bytes`; FAILED_PRECONDITION if unreadable."""
+    definition = definition_of(our_domain(connect, uuid, owner))
+    size = disk_size(definition)
+    if size is None:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION, f"the disk {definition.disk_path!r} is missing or damaged"
+        )
+    return size < size_bytes
+
+
+def grow_disk(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> str:
+    """Grow the root disk of an active guest.
+
+    Returns the disk's path if the guest is off and the caller must grow the file; otherwise ''.
+    """
+    if not is_shorter(connect, uuid=uuid, owner=owner, size_bytes=size_bytes):
+        return ""
+    domain = our_domain(connect, uuid, owner)
+    definition = definition_of(domain)
+    if domain.isActive():
+        flags = libvirt.VIR_DOMAIN_BLOCK_RESIZE_BYTES
+        _unless_so(
+            lambda: domain.blockResize(ROOT_DISK, size_bytes, flags), lambda: not domain.isActive()
+        )
+    return "" if domain.isActive() else definition.disk_path
+
+
+def grow_volume(connect: Any, /, *, uuid: str, owner: str, path: str, size_bytes: int) -> bool:
+    """Grow a volume through the running guest. Return False if the guest is not using it."""
+    found = look_up(connect, uuid, owner)
+    if found is None or found.mark is None:
+        return False
+    try:
+        return resize_live(found.domain, path, size_bytes)
+    except libvirt.libvirtError as error:
+        if is_wrong_state(error) and not found.domain.isActive():
+            return False
+        raise
+
+
+def undefine(
+    connect: Any,
+    /,
+    *,
+    uuid: str,
+    directory: str,
+    owner: str,
+    network: str,
+    macs: Collection[str] = (),
+) -> None:
+    """Force off and undefine the domain if it exists, and remove its DHCP reservations.
+
+    :param network: the libvirt network behind ``nat``.
+    :param macs: the MAC addresses to release if the domain is already gone, as after a migration.
+
+    Raises FAILED_PRECONDITION if the domain is not managed or uses another directory.
+    """
+    found = look_up(connect, uuid, owner)
+    if found is None:
+        keep(connect, network, owner, {}, macs)
+        return
+    domain, mark = found
+    if mark is not None:
+        check_directory(uuid, mark, directory)
+    elif not ((unmarked := found.unmarked_disk) and str(Path(unmarked).parent) == directory):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"domain {uuid} was not defined by this backend and is left alone",
+            field="uuid",
+        )
+    try:
+        if domain.isActive():
+            _unless_so(domain.destroy, lambda: not domain.isActive())
+        clear_volumes(domain)
+        domain.undefineFlags(UNDEFINE_ALL)
+    except libvirt.libvirtError as error:
+        if not is_no_domain(error):
+            raise
+    keep(connect, network, owner, {}, () if mark is None else mark.addresses.keys())
+
+
+def clear_volumes(domain: Any) -> None:
+    """Delete the snapshots of a stopped domain that has volumes, because volumes outlive it.
+
+    QEMU identifies the snapshots in a file by name. If another domain later took a snapshot with
+    the same name, a revert would restore the older snapshot.
+    """
+    if not has_volumes(domain):
+        return
+    for snapshot in domain.listAllSnapshots():
+        try:
+            snapshot.delete()
+        except libvirt.libvirtError as error:
+            if not is_no_snapshot(error):
+                raise
+
+
+def open_console(connect: Any, stream: Any, /, *, uuid: str, owner: str, force: bool) -> None:
+    """Attach a stream to the first console. Raises FAILED_PRECONDITION if the domain is off.
+
+    Without SAFE or FORCE libvirt would let two readers share the output at random.
+    """
+    domain = our_domain(connect, uuid, owner)
+    if not domain.isActive():
+        raise BlixardError(Code.FAILED_PRECONDITION, f"domain {uuid} is off: it has no console")
+    safe = libvirt.VIR_DOMAIN_CONSOLE_FORCE if force else libvirt.VIR_DOMAIN_CONSOLE_SAFE
+    domain.openConsole(None, stream, safe)
+
+
+def _let_go_on(domain: Any) -> None:
+    if _is(domain, DomainState.PAUSED):
+        _unless_so(domain.resume, lambda: not _is(domain, DomainState.PAUSED))
+
+
+def _is(domain: Any, state: DomainState) -> bool:
+    return domain_state(*domain.state())[0] is state
+
+
+def _unless_so(act: Any, already: Any) -> None:
+    """Call `act`, ignoring a wrong-state error if `already()` shows that the goal was reached."""
+    try:
+        act()
+    except libvirt.libvirtError as error:
+        if not (is_wrong_state(error) and already()):
+            raise

@@ -1,0 +1,134 @@
+"""Finds domains and identifies the managed ones, whose mark has the given ``owner``.
+
+Every function blocks and may raise libvirtError; ``connect`` is a ``virConnect``. Functions do not
+wait for a guest unless their docstring says so.
+"""
+
+from __future__ import annotations
+
+from typing import Any, NamedTuple
+
+import libvirt
+
+from blixard.hypervisor.contract.backend import Domain
+from blixard.hypervisor.libvirt import definitions
+from blixard.hypervisor.libvirt.connection.errors import is_no_domain
+from blixard.hypervisor.libvirt.definitions import definition_xml, mark_of
+from blixard.hypervisor.libvirt.xml.domain import Definition, read_definition, unmarked_disk
+from blixard.hypervisor.libvirt.xml.metadata import Mark
+from blixard.model.errors import BlixardError, Code
+
+
+class Found(NamedTuple):
+    """A virDomain and its mark. The mark is None if the domain is not managed."""
+
+    domain: Any
+    mark: Mark | None
+
+    @property
+    def unmarked_disk(self) -> str:
+        """The root disk's path if the definition has no mark of any owner; otherwise ''."""
+        return unmarked_disk(definition_xml(self.domain)) if self.mark is None else ""
+
+
+def _find(lookup: Any, key: str) -> Any:
+    try:
+        return lookup(key)
+    except libvirt.libvirtError as error:
+        if is_no_domain(error):
+            return None
+        raise
+
+
+def look_up(connect: Any, uuid: str, owner: str) -> Found | None:
+    """Return the domain and its mark; None if the domain does not exist."""
+    domain = _find(connect.lookupByUUIDString, uuid)
+    if domain is None:
+        return None
+    try:
+        mark = mark_of(domain)
+    except libvirt.libvirtError as error:
+        if is_no_domain(error):
+            return None
+        raise
+    return Found(domain, mark if mark is not None and mark.owner == owner else None)
+
+
+def uuids(connect: Any, /) -> tuple[str, ...]:
+    """Return the sorted UUIDs of all domains, managed or not."""
+    return tuple(sorted(domain.UUIDString() for domain in connect.listAllDomains()))
+
+
+def is_ours(connect: Any, /, *, uuid: str, owner: str) -> bool:
+    """Return whether a managed domain has this uuid."""
+    found = look_up(connect, uuid, owner)
+    return found is not None and found.mark is not None
+
+
+def is_held_up(connect: Any, /, *, uuid: str, owner: str) -> bool:
+    """Return whether libvirt is waiting for the domain's QEMU; False if the domain is gone."""
+    found = look_up(connect, uuid, owner)
+    return found is not None and definitions.is_held_up(found.domain)
+
+
+def our_domain(connect: Any, uuid: str, owner: str) -> Any:
+    """Return the virDomain with this uuid. Raises NOT_FOUND unless it is managed."""
+    found = look_up(connect, uuid, owner)
+    if found is None or found.mark is None:
+        raise _unknown(uuid)
+    return found.domain
+
+
+def definition_of(domain: Any) -> Definition:
+    """Parse the persistent definition of a managed domain. May wait for the guest."""
+    definition = read_definition(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
+    if definition is None:  # the mark was just removed externally
+        raise _unknown(domain.UUIDString())
+    return definition
+
+
+def _unknown(uuid: str) -> BlixardError:
+    return BlixardError(Code.NOT_FOUND, f"there is no domain {uuid} of ours", field="uuid")
+
+
+def check_identity(connect: Any, /, *, domain: Domain, owner: str) -> str:
+    """Return the name to define ``domain`` with: its existing name in libvirt, if it has one.
+
+    Raises ALREADY_EXISTS if another domain has its name or uuid, and FAILED_PRECONDITION if its
+    directory would change.
+    """
+    present = look_up(connect, domain.uuid, owner)
+    if present is None:
+        check_name_free(connect, domain.uuid, domain.name)
+        return domain.name
+    # An unmarked domain that uses this root disk lost its mark externally, and is marked again.
+    if present.mark is None and present.unmarked_disk != domain.overlay.path:
+        raise BlixardError(
+            Code.ALREADY_EXISTS,
+            f"domain {domain.uuid} was not defined by this backend and is left alone",
+            field="uuid",
+        )
+    if present.mark is not None:
+        check_directory(domain.uuid, present.mark, domain.directory)
+    name: str = present.domain.name()
+    return name
+
+
+def check_name_free(connect: Any, uuid: str, name: str) -> None:
+    """Raise ALREADY_EXISTS if any domain with another uuid has the name."""
+    namesake = _find(connect.lookupByName, name)
+    if namesake is not None and namesake.UUIDString() != uuid:
+        raise BlixardError(
+            Code.ALREADY_EXISTS,
+            f"{name!r} is the name of domain {namesake.UUIDString()}",
+            field="name",
+        )
+
+
+def check_directory(uuid: str, mark: Mark, directory: str) -> None:
+    if mark.directory != directory:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"domain {uuid} lives in {mark.directory!r}, not {directory!r}",
+            field="directory",
+        )

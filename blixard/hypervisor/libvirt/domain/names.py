@@ -1,0 +1,46 @@
+"""Renames domains and finds disks to copy. Every function blocks and may raise libvirtError."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import libvirt
+
+from blixard.hypervisor.disks.copy import IS_ON, IS_SAVED, not_to_copy
+from blixard.hypervisor.libvirt.connection.errors import is_wrong_state
+from blixard.hypervisor.libvirt.domain.lookup import (
+    check_name_free,
+    definition_of,
+    look_up,
+    our_domain,
+)
+from blixard.hypervisor.libvirt.domain.managed_save import is_saved
+
+
+def rename(connect: Any, /, *, uuid: str, owner: str, name: str) -> None:
+    """Rename a stopped domain. libvirt cannot rename an active domain.
+
+    Raises ALREADY_EXISTS if any other domain has the name.
+    """
+    domain = our_domain(connect, uuid, owner)
+    if domain.isActive() or domain.name() == name:
+        return
+    check_name_free(connect, uuid, name)
+    try:
+        domain.rename(name)
+    except libvirt.libvirtError as error:
+        # Ignore the error if another client has started the domain since the check above.
+        if not (is_wrong_state(error) and domain.isActive()):
+            raise
+
+
+def disk_to_copy(connect: Any, /, *, uuid: str, owner: str) -> str:
+    """Return the root disk's path. Raises FAILED_PRECONDITION unless off and not saved."""
+    found = look_up(connect, uuid, owner)
+    if found is None or found.mark is None:
+        raise not_to_copy(uuid, "is not there")
+    if found.domain.isActive():
+        raise not_to_copy(uuid, IS_ON)
+    if is_saved(found.domain):
+        raise not_to_copy(uuid, IS_SAVED)
+    return definition_of(found.domain).disk_path

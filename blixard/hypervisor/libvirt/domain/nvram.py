@@ -1,0 +1,41 @@
+"""Saves the UEFI variables of a paused, newly migrated guest from its memory to their file.
+
+The variables migrate as part of guest memory, and QEMU writes the file only when the guest first
+resumes. If the process ended before that, the guest would boot with default variables.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+import libvirt
+
+from blixard.hypervisor.libvirt.xml.domain import parsed
+
+_TOP = 1 << 32
+"""The end of the firmware's address range. The code ends here, with the variables just below."""
+_PEEK_BYTES = 1 << 20
+
+
+def write_variables(domain: Any) -> None:
+    """Update a paused guest's variables file. Blocks; may raise libvirtError and OSError."""
+    root = parsed(domain.XMLDesc())
+    code, variables = root.findtext("os/loader", ""), root.findtext("os/nvram", "")
+    if not (code and variables):
+        return
+    size = Path(variables).stat().st_size
+    begin = _TOP - Path(code).stat().st_size - size
+    held = bytearray()
+    while len(held) < size:
+        count = min(size - len(held), _PEEK_BYTES)
+        held += domain.memoryPeek(begin + len(held), count, libvirt.VIR_MEMORY_PHYSICAL)
+    if Path(variables).read_bytes() != held:
+        # Write in place: QEMU has the file open, and continues with the same content.
+        fd = os.open(variables, os.O_WRONLY | os.O_CLOEXEC)
+        try:
+            os.pwrite(fd, held, 0)
+            os.fsync(fd)
+        finally:
+            os.close(fd)

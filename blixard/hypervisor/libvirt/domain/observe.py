@@ -1,0 +1,196 @@
+"""Observes the host and its domains. Every function blocks and may raise libvirtError."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar
+
+import libvirt
+
+from blixard.hypervisor.contract.backend import ON, DomainState, Observation
+from blixard.hypervisor.disks.overlay import read_header
+from blixard.hypervisor.libvirt.connection.errors import is_lost, is_no_domain
+from blixard.hypervisor.libvirt.definitions import Definitions, definition_xml, is_held_up
+from blixard.hypervisor.libvirt.domain.lookup import look_up, our_domain
+from blixard.hypervisor.libvirt.domain.managed_save import is_saved
+from blixard.hypervisor.libvirt.domain.process import is_halted
+from blixard.hypervisor.libvirt.domain.states import ARRIVING, disk_error_reason, domain_state
+from blixard.hypervisor.libvirt.networks.nics import Addresses, addresses
+from blixard.hypervisor.libvirt.xml.domain import Definition, agent_state
+from blixard.model.errors import BlixardError
+
+# Where the system libvirtd's QEMU driver keeps its pid files. libvirt has no call for the pid.
+RUNTIME_DIRECTORY = Path("/run/libvirt/qemu")
+
+T = TypeVar("T")
+
+_log = logging.getLogger(__name__)
+
+
+class Host(NamedTuple):
+    """The host's resources and versions. Versions are packed as libvirt returns them."""
+
+    cpus: int
+    memory_mib: int
+    hypervisor_version: int
+    library_version: int
+
+
+def host(connect: Any) -> Host:
+    """Return the host's online CPUs, total memory and versions.
+
+    virNodeGetMemoryStats (KiB) matches /proc/meminfo. virNodeInfo sums the NUMA nodes instead, and
+    can report only a quarter of the memory on a virtual host that brings memory online lazily.
+    """
+    cpus = connect.getInfo()[2]
+    memory = connect.getMemoryStats(libvirt.VIR_NODE_MEMORY_STATS_ALL_CELLS)
+    return Host(
+        cpus,
+        memory[libvirt.VIR_NODE_MEMORY_STATS_TOTAL] // 1024,
+        connect.getVersion(),
+        connect.getLibVersion(),
+    )
+
+
+def observe(
+    connect: Any, /, *, uuid: str, owner: str, definitions: Definitions
+) -> Observation | None:
+    """Return the domain's observed state; None if it does not exist or is not managed.
+
+    Never waits for the guest. Details that cannot be read are omitted, and the state is still
+    returned.
+    """
+    found = look_up(connect, uuid, owner)
+    if found is None or found.mark is None:
+        return None
+    try:
+        return _observe(found.domain, definitions)
+    except libvirt.libvirtError as error:
+        if is_no_domain(error):
+            return None
+        raise
+
+
+def agent_connected(connect: Any, /, *, uuid: str, owner: str) -> bool:
+    """Return whether the guest agent's channel is open, without contacting the guest.
+
+    Raises UNAVAILABLE if the guest's QEMU does not respond.
+    """
+    return agent_state(definition_xml(our_domain(connect, uuid, owner), live=True)) == "connected"
+
+
+def _observe(domain: Any, definitions: Definitions) -> Observation | None:
+    state, reason = domain_state(*domain.state())
+    on = state in ON
+    definition = definitions.read(domain, live=False)
+    if definition is None:
+        return None
+    # The live definition has the NICs of the current boot, which a later define does not change.
+    live = definitions.read(domain, live=True) if on else None
+    # A guest that was undefined while running has no persistent definition: report revision 0.
+    revision = definition.revision if domain.isPersistent() else 0
+    saved = not on and is_saved(domain)
+    keeps_name = saved or (
+        not on and _told(domain, "snapshots", lambda: _is_referred_to(domain), True)
+    )
+    pid = qemu_pid(definition) if on else None
+    halted = pid is not None and is_halted(pid)
+    if state is DomainState.RUNNING and halted:
+        state, reason = DomainState.PAUSED, "its process is stopped (SIGSTOP)"
+    elif state is DomainState.PAUSED and not halted:
+        reason = _told(domain, "disk errors", lambda: _disk_errors(domain), "") or reason
+    known = (
+        Addresses()
+        if live is None
+        else _told(domain, "addresses", lambda: addresses(domain, live), Addresses())
+    )
+    return Observation(
+        uuid=definition.uuid,
+        name=definition.name,
+        state=state,
+        reason=reason,
+        revision=revision,
+        addresses=known.all,
+        pid=pid,
+        disk_bytes=disk_size(definition),
+        running_revision=None if live is None else live.revision,
+        boot_revision=None if live is None else live.boot_revision or None,
+        changed=definition.changed,
+        macs=_macs(definition, live),
+        vcpus=None if live is None else live.vcpus,
+        memory_mib=None if live is None else live.memory_kib // 1024,
+        max_memory_mib=None if live is None else live.max_memory_kib // 1024,
+        reverting=definition.reverting,
+        saved=saved,
+        keeps_name=keeps_name,
+        machine="" if live is None else live.machine,
+        platform=0 if live is None else live.platform,
+        leased=known.leased,
+        other_accelerator=definitions.has_other_accelerator(definition),
+    )
+
+
+def _is_referred_to(domain: Any) -> bool:
+    """Return whether the domain has snapshots or libvirt checkpoints, which block a rename."""
+    return bool(domain.snapshotNum() or domain.listAllCheckpoints())
+
+
+def _macs(*definitions: Definition | None) -> tuple[str, ...]:
+    known = (definition for definition in definitions if definition is not None)
+    return tuple(sorted({card.mac for definition in known for card in definition.cards}))
+
+
+def disk_size(definition: Definition) -> int | None:
+    """Return the root disk's virtual size; None if the file is missing or not an image.
+
+    The size is read from the file, which QEMU updates before it reports a resize.
+    """
+    try:
+        header = read_header(Path(definition.disk_path)) if definition.disk_path else None
+    except (BlixardError, OSError):
+        return None  # the problem is reported when the disk is used
+    return None if header is None else header.size_bytes
+
+
+def _disk_errors(domain: Any) -> str:
+    """Describe the guest's disk errors, which requires a query to QEMU.
+
+    An incoming guest is skipped: libvirt would block the query for 30 s, and the guest cannot have
+    had errors yet.
+    """
+    state, reason = domain.state()
+    if (state == libvirt.VIR_DOMAIN_PAUSED and reason in ARRIVING) or is_held_up(domain):
+        return ""
+    return disk_error_reason(domain.diskErrors())
+
+
+def _told(domain: Any, what: str, ask: Callable[[], T], otherwise: T) -> T:
+    """Return an optional detail about a domain, or `otherwise` if libvirt fails to report it.
+
+    For example, the domain has just stopped, its network is gone, or a file is unreadable.
+    """
+    try:
+        return ask()
+    except libvirt.libvirtError as error:
+        if is_no_domain(error) or is_lost(error):
+            raise
+        _log.info("libvirt does not tell the %s of domain %s: %s", what, domain.name(), error)
+        return otherwise
+
+
+def qemu_pid(definition: Definition, runtime: Path = RUNTIME_DIRECTORY) -> int | None:
+    """Return the pid of the domain's QEMU process; None if it cannot be verified."""
+    return pid_of(definition.name, definition.uuid, runtime)
+
+
+def pid_of(name: str, uuid: str, runtime: Path = RUNTIME_DIRECTORY) -> int | None:
+    """Return the pid like `qemu_pid`, for a domain whose definition cannot be read."""
+    try:
+        pid = int((runtime / f"{name}.pid").read_text())
+        command = Path(f"/proc/{pid}/cmdline").read_bytes()
+    except (OSError, ValueError):
+        return None  # the process just exited, or this libvirt keeps the file elsewhere
+    # A pid file can outlive its process, and the pid can then be reused.
+    return pid if uuid.encode() in command else None

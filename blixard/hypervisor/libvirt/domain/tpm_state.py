@@ -1,0 +1,66 @@
+"""Manages guests' TPM state in libvirt's swtpm directory. Every function blocks.
+
+libvirt 9.0 has no call to read or set the state, and no option for another location. State that
+arrives with a VM stays in the VM's directory (``VmFiles.tpm_state``) until the domain is defined.
+"""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+from blixard.hypervisor.contract.backend import Domain
+from blixard.hypervisor.host.files import (
+    fsync_path,
+    make_directory,
+    remove_directory,
+    translate_os_error,
+    write_private,
+)
+from blixard.hypervisor.host.layout import VmFiles
+from blixard.model.errors import BlixardError, Code
+
+STATES = Path("/var/lib/libvirt/swtpm")
+"""The system libvirtd's directory for TPM state, with a subdirectory per domain UUID."""
+
+
+def file_of(uuid: str, states: Path = STATES) -> Path:
+    """Return the path of a domain's persistent TPM 2.0 state, which need not exist."""
+    return states / uuid / "tpm2" / "tpm2-00.permall"
+
+
+def prepare(domain: Domain, states: Path) -> None:
+    """Move TPM state that arrived with a domain to libvirt's directory.
+
+    libvirt gives the file to swtpm's user at each start. Raises FAILED_PRECONDITION if the host
+    cannot emulate a TPM.
+    """
+    if not domain.tpm:
+        return
+    if shutil.which("swtpm_setup") is None:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            "this host cannot emulate a TPM: install the packages swtpm and swtpm-tools",
+            field="tpm",
+        )
+    brought, place = VmFiles(Path(domain.directory)).tpm_state, file_of(domain.uuid, states)
+    try:
+        if not brought.exists():
+            return
+        for directory in (states, *reversed(place.parents[:2])):
+            make_directory(directory)
+        place.parent.chmod(0o700)
+        write_private(place, brought.read_bytes())
+        brought.unlink()
+        # Else a crash could bring the file back, to overwrite newer state.
+        fsync_path(brought.parent)
+    except OSError as error:
+        raise translate_os_error(error, "putting the TPM's state in place") from error
+
+
+def remove(uuid: str, states: Path) -> None:
+    """Remove the TPM state, if any, of a domain that has left this host."""
+    try:
+        remove_directory(states / uuid)
+    except OSError as error:
+        raise translate_os_error(error, "removing the TPM's state") from error

@@ -1,0 +1,53 @@
+"""Detects a QEMU process that does not respond, without a call that would wait for it.
+
+Every function blocks for up to CONFIRM_SECONDS and may raise libvirtError.
+"""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+import libvirt
+
+from blixard.hypervisor.libvirt.connection.errors import is_no_domain, is_wrong_state
+from blixard.hypervisor.libvirt.domain.lookup import look_up
+from blixard.hypervisor.libvirt.domain.observe import pid_of
+from blixard.hypervisor.libvirt.domain.process import is_halted
+
+MONITOR_SECONDS = 10.0
+"""QEMU counts as hung once libvirt has been busy with it for this long."""
+CONFIRM_SECONDS = 2.0
+"""During a migration libvirt reports the age of the migration, not of the pending command. So the
+domain must also stay busy while it is watched for this long."""
+_POLL_SECONDS = 0.02
+
+
+def why_unresponsive(domain: Any) -> str:
+    """Return why a virDomain's QEMU does not respond; '' if it does, or if the domain is off."""
+    pid = pid_of(domain.name(), domain.UUIDString())
+    if pid is not None and is_halted(pid):
+        return "its QEMU process is stopped (SIGSTOP)"
+    until = time.monotonic() + CONFIRM_SECONDS
+    while _busy_seconds(domain) >= MONITOR_SECONDS:
+        if time.monotonic() >= until:
+            return "its QEMU process does not respond"
+        time.sleep(_POLL_SECONDS)
+    return ""
+
+
+def check(connect: Any, /, *, uuid: str, owner: str) -> str:
+    """Return `why_unresponsive` for a managed domain by its UUID; '' if there is none."""
+    found = look_up(connect, uuid, owner)
+    return "" if found is None or found.mark is None else why_unresponsive(found.domain)
+
+
+def _busy_seconds(domain: Any) -> float:
+    """Return how long libvirt has been unable to take a command for the domain; 0 if it can."""
+    try:
+        control, _, milliseconds = domain.controlInfo()
+    except libvirt.libvirtError as error:
+        if is_wrong_state(error) or is_no_domain(error):
+            return 0.0
+        raise
+    return 0.0 if control == libvirt.VIR_DOMAIN_CONTROL_OK else float(milliseconds) / 1000

@@ -1,0 +1,1 @@
+"""Probes the host's accelerator and CPU."""

@@ -1,0 +1,50 @@
+"""Queries the machine types and CPU that a host offers. Blocks; may raise libvirtError."""
+
+from __future__ import annotations
+
+import logging
+from typing import Any
+
+import libvirt
+
+from blixard.hypervisor.contract.backend import Accelerator
+from blixard.hypervisor.libvirt.connection.errors import is_lost
+from blixard.hypervisor.libvirt.xml import cpu as cpu_xml
+from blixard.model.host_cpu import HostCpu, HostOffer
+
+ARCHITECTURE = "x86_64"
+_TYPE = {Accelerator.KVM: "kvm", Accelerator.TCG: "qemu"}
+_MIGRATABLE = libvirt.VIR_CONNECT_BASELINE_CPU_MIGRATABLE
+_WHOLE = _MIGRATABLE | libvirt.VIR_CONNECT_BASELINE_CPU_EXPAND_FEATURES
+
+_log = logging.getLogger(__name__)
+
+
+def offer(connect: Any, /, *, accelerator: Accelerator) -> HostOffer | None:
+    """Return the versioned machine types and the migratable CPU; None if libvirt lacks either."""
+    capabilities = connect.getCapabilities()
+    machines, cpu = cpu_xml.machines(capabilities), _cpu(connect, accelerator, capabilities)
+    return HostOffer(machines=machines, cpu=cpu) if machines and cpu else None
+
+
+def _cpu(connect: Any, accelerator: Accelerator, capabilities: str) -> HostCpu | None:
+    """Describe the host's CPU. A baseline of this single host yields the full feature list."""
+    selector = (None, ARCHITECTURE, cpu_xml.MACHINE, _TYPE[accelerator])
+    try:
+        host = cpu_xml.host_model(connect.getDomainCapabilities(*selector))
+        if not host:
+            return None
+        short, expanded = (
+            connect.baselineHypervisorCPU(*selector, [host], flags)
+            for flags in (_MIGRATABLE, _WHOLE)
+        )
+        models = tuple(sorted(connect.getCPUModelNames(ARCHITECTURE)))
+    except libvirt.libvirtError as error:
+        if is_lost(error):
+            raise
+        _log.warning("libvirt does not tell what CPU guests can have here: %s", error)
+        return None
+    found = cpu_xml.read_cpu(short, expanded, models)
+    if accelerator is Accelerator.KVM:
+        return cpu_xml.of_processor(found, capabilities)
+    return found

@@ -1,0 +1,96 @@
+"""Transfers a guest's console log to the target of a live migration.
+
+The target stores the files as rotated logs, and the guest continues with a new file.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from functools import partial
+from itertools import takewhile
+from pathlib import Path
+
+from blixard.hypervisor.contract.migration import Sockets
+from blixard.hypervisor.disks import offline_stream
+from blixard.hypervisor.libvirt.migration.offline_transfer import connected, in_own_thread
+from blixard.model.errors import BlixardError, Code
+
+_MARK = "-boot-"
+_NAME = re.compile(rf"log(?:/([0-9]{{1,4}})|({_MARK}[0-9]{{1,20}}))")
+
+FILES_MAX = 3
+FILE_BYTES_MAX = 2 << 20
+"""virtlogd's default limits for rotated files."""
+
+_log = logging.getLogger(__name__)
+
+
+def packed(log: Path) -> dict[str, Path]:
+    """Return a log's files, newest first, under names that `place_of` accepts. Blocks."""
+    newest = [log] if log.is_file() else []
+    files = {f"log/{number}": path for number, path in enumerate([*newest, *_older(log)])}
+    known = {path.stat().st_ino for path in files.values()}
+    marks = log.parent.glob(f"{log.name}{_MARK}*")  # see blixard.hypervisor.host.console_boot
+    files |= {
+        f"log{path.name.removeprefix(log.name)}": path
+        for path in marks
+        if path.stat().st_ino in known
+    }
+    return files
+
+
+def place_of(name: str, log: Path) -> Path:
+    """Return the path for a received log file. Raises INVALID_ARGUMENT for any other name."""
+    found = _NAME.fullmatch(name)
+    if found is None:
+        raise BlixardError(Code.INVALID_ARGUMENT, f"there is no place for the file {name!r}")
+    number, mark = found.groups()
+    return log.with_name(f"{log.name}{mark}" if mark else f"{log.name}.{int(number)}")
+
+
+def join(log: Path) -> None:
+    """Merge small rotated logs and delete the oldest, so migrations do not add files. Blocks.
+
+    A file in which a boot began is never appended to another file, because its boot marker holds an
+    offset into that file.
+    """
+    marked = {path.stat().st_ino for path in log.parent.glob(f"{log.name}{_MARK}*")}
+    kept = list[Path]()
+    for path in reversed(_older(log)):
+        found = path.stat()
+        before = kept[-1] if kept else None
+        if (
+            before is None
+            or found.st_ino in marked
+            or before.stat().st_size + found.st_size > FILE_BYTES_MAX
+        ):
+            kept.append(path)
+            continue
+        with before.open("ab") as file:
+            file.write(path.read_bytes())
+        path.unlink()
+    for number, path in enumerate(reversed(kept)):
+        if number < FILES_MAX:
+            path.rename(log.with_name(f"{log.name}.{number}"))
+        else:
+            path.unlink()
+
+
+def _older(log: Path) -> list[Path]:
+    """Return the rotated log files, newest first."""
+    files = (log.with_name(f"{log.name}.{number}") for number in range(9999))
+    return list(takewhile(Path.is_file, files))
+
+
+async def send(log: Path, sockets: Sockets) -> None:
+    """Send the log of a guest that is paused for the switchover. Failures are only logged."""
+    try:
+        with await connected(sockets.files) as connection:
+            files = packed(log)
+            work = partial(
+                offline_stream.send, connection, files, b"", going=lambda done, total: True
+            )
+            await in_own_thread(work, connection)
+    except (BlixardError, OSError) as error:
+        _log.warning("the console's log %s stays behind: %s", log, error)

@@ -1,0 +1,232 @@
+"""Makes the libvirt calls for a live migration.
+
+Functions that take a ``virConnect`` block and may raise libvirtError. For the design, see
+docs/decisions/052-how-a-vm-moves.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple, TypeVar
+
+import libvirt
+
+from blixard.hypervisor.contract.backend import DomainState
+from blixard.hypervisor.contract.migration import Berth, Sockets, runs_here, unresponsive
+from blixard.hypervisor.libvirt.connection.errors import (
+    RETRY_AFTER_SECONDS,
+    is_no_domain,
+    is_wrong_state,
+)
+from blixard.hypervisor.libvirt.definitions import definition_xml, is_held_up
+from blixard.hypervisor.libvirt.domain.lifecycle import UNDEFINE_ALONE
+from blixard.hypervisor.libvirt.domain.lookup import look_up, our_domain
+from blixard.hypervisor.libvirt.domain.nvram import write_variables
+from blixard.hypervisor.libvirt.domain.states import ARRIVING, domain_state
+from blixard.hypervisor.libvirt.domain.unresponsive import why_unresponsive
+from blixard.hypervisor.libvirt.migration import limits as migration_limits
+from blixard.hypervisor.libvirt.migration.progress import Figures, Limits, figures
+from blixard.hypervisor.libvirt.migration.xml import at_berth, what_stays
+from blixard.hypervisor.libvirt.xml.domain import parsed
+from blixard.model.errors import BlixardError, Code
+
+T = TypeVar("T")
+
+FLAGS = (
+    libvirt.VIR_MIGRATE_LIVE
+    | libvirt.VIR_MIGRATE_PEER2PEER
+    | libvirt.VIR_MIGRATE_NON_SHARED_INC  # copy only the overlay; the target has the base image
+    # Guest writes go to both hosts, so no disk backlog is left to send during the downtime.
+    | libvirt.VIR_MIGRATE_NON_SHARED_SYNCHRONOUS_WRITES
+    | libvirt.VIR_MIGRATE_PAUSED  # the target resumes the guest only once it has the run permit
+    | libvirt.VIR_MIGRATE_PERSIST_DEST
+    | libvirt.VIR_MIGRATE_UNDEFINE_SOURCE
+    | libvirt.VIR_MIGRATE_ABORT_ON_ERROR
+    | libvirt.VIR_MIGRATE_AUTO_CONVERGE
+)
+
+_HALTED = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_MIGRATION)
+_GONE = (libvirt.VIR_DOMAIN_SHUTOFF, libvirt.VIR_DOMAIN_SHUTOFF_MIGRATED)
+_STUCK = "paused due to previous migration"
+"""QEMU's error text for a guest that was already paused before a migration that failed."""
+_SECURE = libvirt.VIR_DOMAIN_XML_SECURE
+
+
+def migrate(
+    connect: Any,
+    limits: Limits,
+    /,
+    *,
+    uuid: str,
+    owner: str,
+    berth: Berth,
+    sockets: Sockets,
+) -> None:
+    """Migrate a guest. Return when it is gone from this host and paused on the target."""
+    domain = our_domain(connect, uuid, owner)
+    live = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_MIGRATABLE)
+    persistent = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_INACTIVE)
+    parameters = {
+        libvirt.VIR_MIGRATE_PARAM_DEST_NAME: berth.name,
+        libvirt.VIR_MIGRATE_PARAM_URI: f"unix:{sockets.memory}",
+        libvirt.VIR_MIGRATE_PARAM_DISKS_URI: f"unix:{sockets.disks}",
+        libvirt.VIR_MIGRATE_PARAM_DEST_XML: at_berth(live, berth),
+        libvirt.VIR_MIGRATE_PARAM_PERSIST_XML: at_berth(persistent, berth),
+    }
+    migration_limits.apply(domain, limits)
+    target = f"qemu+unix:///system?socket={sockets.control}"
+    try:
+        domain.migrateToURI3(target, parameters, FLAGS)
+    except libvirt.libvirtError as error:
+        if _STUCK not in str(error):
+            raise
+        # Only resuming the guest, however briefly, clears this state in QEMU.
+        domain.resume()
+        domain.suspend()
+        raise BlixardError(
+            Code.UNAVAILABLE,
+            f"domain {uuid} was still marked by an earlier attempt to move it: try again",
+            retry_after=RETRY_AFTER_SECONDS,
+        ) from error
+
+
+def change_limits(connect: Any, /, *, uuid: str, limits: Limits) -> None:
+    """Change the limits of a running migration. Do nothing if the guest has left."""
+    _unless_gone(lambda: migration_limits.apply(connect.lookupByUUIDString(uuid), limits))
+
+
+def share_disk_rate(connect: Any, /, *, uuid: str, mib_per_second: int) -> None:
+    """Divide the rate limit among the disks that are still being copied."""
+    _unless_gone(lambda: migration_limits.share(connect.lookupByUUIDString(uuid), mib_per_second))
+
+
+class Look(NamedTuple):
+    """A migration's statistics, the guest's memory size, and whether it is switching over."""
+
+    figures: Figures
+    memory_bytes: int
+    halted: bool
+
+
+def look(connect: Any, /, *, uuid: str) -> Look | None:
+    """Return the migration's status; None if the guest is gone or libvirt rejects the query."""
+
+    def ask() -> Look:
+        domain = connect.lookupByUUIDString(uuid)
+        stats = domain.jobStats()
+        return Look(figures(stats), domain.maxMemory() * 1024, _is_halted(domain))
+
+    return _unless_gone(ask)
+
+
+def abort(connect: Any, /, *, uuid: str) -> bool:
+    """Abort the migration. Return False if it is too late or none is running."""
+    return _unless_gone(lambda: connect.lookupByUUIDString(uuid).abortJob()) is not None
+
+
+def recall(connect: Any, /, *, uuid: str, owner: str) -> bool | None:
+    """Return whether the guest is still on this host; None while libvirt is still working.
+
+    libvirt normally resumes the guest after a failed migration. If libvirtd itself exited, the
+    guest stays paused as if it were still migrating, and is resumed here.
+    """
+    found = look_up(connect, uuid, owner)
+    if found is None or found.mark is None:
+        return False
+    domain = found.domain
+    try:
+        if why := why_unresponsive(domain):
+            # libvirt gives up a guest only after the guest has paused and the target has confirmed,
+            # and the target is no longer reachable.
+            if domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING:
+                return True
+            raise unresponsive(why)
+        if is_held_up(domain):  # a job query would wait for the monitor
+            return None
+        if domain.isActive() and _is_leaving(domain):
+            domain.abortJob()
+            return None
+        state, reason = domain.state()
+        if (state, reason) == _GONE:  # the migration finished, but the undefine did not
+            domain.undefineFlags(UNDEFINE_ALONE)
+            return False
+        if _is_halted(domain):
+            domain.resume()
+    except libvirt.libvirtError as error:
+        if is_no_domain(error) or is_wrong_state(error):
+            return None  # the state changed during these calls
+        raise
+    return True
+
+
+def has_arrived(connect: Any, /, *, uuid: str, owner: str, persist: bool) -> bool:
+    """Return whether an incoming guest is complete and not running. libvirt persists it last.
+
+    With `persist`, also save everything that the guest needs to boot here if its process exits.
+    """
+    found = look_up(connect, uuid, owner)
+    if found is None or found.mark is None:
+        return False
+    state, reason = found.domain.state()
+    incoming = state == libvirt.VIR_DOMAIN_PAUSED and reason in ARRIVING
+    running = domain_state(state, reason)[0] is DomainState.RUNNING
+    if incoming or running or not found.domain.isPersistent():
+        return False
+    if persist and state == libvirt.VIR_DOMAIN_PAUSED:
+        write_variables(found.domain)
+    return True
+
+
+def why_not_live(connect: Any, /, *, uuid: str, owner: str) -> str:
+    """Return why a guest cannot be live-migrated; '' if it can or if it is off."""
+    domain = our_domain(connect, uuid, owner)
+    if not domain.isActive():
+        return ""
+    if count := domain.snapshotNum():
+        return f"it has {count} snapshot{'s' * (count > 1)}, which libvirt leaves behind"
+    return what_stays(definition_xml(domain, live=True))
+
+
+def check_free(connect: Any, /, *, uuid: str, owner: str) -> None:
+    """Raise FAILED_PRECONDITION if the guest is running on this host."""
+    found = look_up(connect, uuid, owner)
+    if found is not None and domain_state(*found.domain.state())[0] is DomainState.RUNNING:
+        raise runs_here(uuid)
+
+
+def console_log(connect: Any, /, *, uuid: str, owner: str) -> str:
+    """Return the path of the domain's console log; '' if it has none."""
+    root = parsed(our_domain(connect, uuid, owner).XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
+    log = root.find("devices/serial/log")
+    return "" if log is None else log.get("file", "")
+
+
+def process_owner(connect: Any, /) -> tuple[int, int]:
+    """Return the uid and gid under which libvirt runs guests."""
+    root = parsed(connect.getCapabilities())
+    for model in root.iterfind("host/secmodel"):
+        if model.findtext("model") == "dac":
+            uid, gid = model.findtext("baselabel", "+0:+0").split(":")
+            return int(uid), int(gid)
+    return 0, 0
+
+
+def _is_leaving(domain: Any) -> bool:
+    """Return whether the domain has an outgoing migration job."""
+    stats = domain.jobStats()
+    moving = libvirt.VIR_DOMAIN_JOB_OPERATION_MIGRATION_OUT
+    return bool(stats["type"] != libvirt.VIR_DOMAIN_JOB_NONE and stats.get("operation") == moving)
+
+
+def _is_halted(domain: Any) -> bool:
+    return bool(domain.state() == list(_HALTED))
+
+
+def _unless_gone(ask: Callable[[], T]) -> T | None:
+    """Return the result of `ask`; None if the guest has just left or has no job."""
+    try:
+        return ask()
+    except libvirt.libvirtError as error:
+        if not (is_no_domain(error) or is_wrong_state(error)):
+            raise
+        return None

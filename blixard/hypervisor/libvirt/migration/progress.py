@@ -1,0 +1,215 @@
+"""Computes a live migration's progress and limits from libvirt's statistics. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from blixard.hypervisor.contract.migration import Pace, Sent, Stage
+
+MIB = 2**20
+
+STEP_ROUNDS = 2
+"""After this many further memory iterations, the guest counts as not converging."""
+
+STEP_MS = 2_000
+"""Minimum time between steps. Iterations can be very short, and throttling needs time to act."""
+
+LAST_ROUNDS, LAST_MS = 20, 60_000
+"""How long to continue at the maximum allowed downtime. By then QEMU throttles fully."""
+
+QEMU_MAX_DOWNTIME_MS = 2_000_000
+"""QEMU refuses a higher downtime limit."""
+
+BITMAP_GRANULARITY = 64 * 1024
+"""QEMU counts a dirty bitmap as one pending byte for this many bytes of the disk's virtual size."""
+
+
+class Workload(NamedTuple):
+    """The properties of a guest that determine the limits of its live migration.
+
+    :param disks: the number of disks that QEMU mirrors.
+    :param bitmap_bytes: what QEMU counts as pending for the dirty bitmaps of those disks.
+    :param accepts_rate: whether QEMU can be told which rate to assume for the switchover (8.2 and
+        later). Older versions use the rate of the last 100 ms.
+    """
+
+    disks: int = 1
+    bitmap_bytes: int = 0
+    accepts_rate: bool = False
+
+
+class Limits(NamedTuple):
+    """The limits that QEMU gets.
+
+    :param mib_per_second: the transfer rate; 0 for no limit.
+    :param assumed_bps: the rate in bytes per second from which QEMU computes the downtime; 0 for
+        the measured rate. None where QEMU has no such parameter.
+    """
+
+    mib_per_second: int
+    downtime_ms: int
+    assumed_bps: int | None = None
+
+
+HELD = Limits(1, 1)
+"""Limits that prevent the switchover.
+
+QEMU switches over when the remaining data can be sent within the downtime limit, and stops looking
+for dirty pages once nothing remains. With 0 ms it would therefore switch after the first iteration.
+At this low rate, a single dirty page keeps the guest on the source.
+"""
+
+
+class Figures(msgspec.Struct, frozen=True, kw_only=True):
+    """The statistics of a job under libvirt's names; 0 for values not reported yet."""
+
+    time_elapsed: int = 0
+    disk_total: int = 0
+    disk_processed: int = 0
+    disk_remaining: int = 0
+    memory_total: int = 0
+    memory_processed: int = 0
+    memory_remaining: int = 0
+    memory_bps: int = 0
+    memory_dirty_rate: int = 0
+    memory_page_size: int = 0
+    memory_iteration: int = 0
+    downtime: int = 0
+
+
+def figures(stats: Mapping[str, object]) -> Figures:
+    """Parse the result of virDomainGetJobStats."""
+    return msgspec.convert(stats, Figures)
+
+
+def sent(now: Figures, before: Figures, *, memory_bytes: int, halted: bool) -> Sent:
+    """Return the migration's progress.
+
+    :param before: the statistics of the previous poll, used to compute the rate.
+    :param memory_bytes: the estimate for the guest's memory until the memory phase starts.
+    :param halted: whether the guest is paused for the switchover.
+    """
+    done = now.disk_processed + now.memory_processed
+    left = now.disk_remaining + (now.memory_remaining if now.memory_total else memory_bytes)
+    elapsed_ms = now.time_elapsed - before.time_elapsed
+    new = done - before.disk_processed - before.memory_processed
+    return Sent(
+        stage=_stage(now, halted=halted),
+        bytes_done=done,
+        bytes_total=done + left,
+        bytes_per_second=max(0, new) * 1000 // elapsed_ms if elapsed_ms > 0 else 0,
+        downtime_ms=now.downtime,
+    )
+
+
+class Patience(msgspec.Struct, frozen=True, kw_only=True):
+    """Tracks the allowed downtime, which grows in steps while a migration does not converge.
+
+    :param steps: the number of times that the allowed downtime was doubled.
+    :param round: the memory iteration of the last step; `at_ms` is that step's time.
+    :param peak_bps: the highest rate at which memory was sent.
+    :param busy_ms: the last time at which QEMU had memory to send.
+    """
+
+    pace: Pace
+    workload: Workload = Workload()
+    steps: int = 0
+    round: int = 0
+    at_ms: int = 0
+    peak_bps: int = 0
+    busy_ms: int = 0
+
+    @property
+    def downtime_ms(self) -> int:
+        """The currently allowed downtime."""
+        wanted = self.pace.downtime_ms
+        return min(wanted << self.steps, max(wanted, self.pace.longest_ms))
+
+    @property
+    def is_out(self) -> bool:
+        """Whether the allowed downtime has reached its ceiling."""
+        return bool(self.downtime_ms) and self.downtime_ms >= self.pace.longest_ms
+
+    def limits(self, now: Figures) -> Limits:
+        """Return the limits for QEMU in the current phase."""
+        measured = 0 if self.workload.accepts_rate else None
+        if not self.downtime_ms and (now.disk_total or now.memory_total):
+            return HELD._replace(assumed_bps=measured)
+        speed = self.pace.mib_per_second
+        if not now.memory_total:
+            # libvirt gives the full limit to each disk, and reads it only once, at the start.
+            per_disk = speed and max(1, speed // self.workload.disks)
+            return Limits(per_disk, self.downtime_ms or HELD.downtime_ms, measured)
+        if not self.workload.bitmap_bytes:
+            return Limits(speed, self.downtime_ms, measured)
+        # QEMU switches when pending bytes < rate * limit. The bitmaps count as pending until the
+        # switchover, although they take almost no time to send, so the limit has to cover them.
+        rate = self._switchover_rate(now)
+        limit_ms = self.downtime_ms + self.workload.bitmap_bytes * 1000 // rate + 1
+        assumed = rate if self.workload.accepts_rate else None
+        return Limits(speed, min(limit_ms, QEMU_MAX_DOWNTIME_MS), assumed)
+
+    def _switchover_rate(self, now: Figures) -> int:
+        """Return the rate, in bytes per second, that QEMU uses to decide on the switchover.
+
+        The measured rate drops when little memory is left, and also while empty pages are sent. A
+        limit computed from a low rate would allow a long downtime as soon as the rate recovers.
+        So the low rate is used only when the remaining memory already fits the real limit.
+        """
+        converged = now.memory_remaining * 1000 <= self.peak_bps * self.downtime_ms
+        rate = now.memory_bps if converged and not self.workload.accepts_rate else self.peak_bps
+        return max(rate, self.workload.bitmap_bytes * 2000 // QEMU_MAX_DOWNTIME_MS, 1)
+
+    def at(self, pace: Pace, now: Figures) -> Patience:
+        """Return a copy with new limits, and restart the steps."""
+        return replace(self._restarted(now), pace=pace, steps=0)
+
+    def after(self, now: Figures) -> Patience:
+        """Return the state after a poll. Time in which no switchover was possible is ignored."""
+        if not (self.pace.downtime_ms and now.memory_total):
+            return self._restarted(now)
+        updated = replace(
+            self,
+            peak_bps=max(self.peak_bps, now.memory_bps),
+            busy_ms=now.time_elapsed if now.memory_remaining else self.busy_ms,
+        )
+        due = now.memory_iteration - self.round >= STEP_ROUNDS
+        if self.is_out or not due or now.time_elapsed - self.at_ms < STEP_MS:
+            return updated
+        return replace(
+            updated, steps=self.steps + 1, round=now.memory_iteration, at_ms=now.time_elapsed
+        )
+
+    def _restarted(self, now: Figures) -> Patience:
+        elapsed = now.time_elapsed
+        return replace(self, round=now.memory_iteration, at_ms=elapsed, busy_ms=elapsed)
+
+    def why_hopeless(self, now: Figures) -> str:
+        """Return why the migration cannot complete; '' while it still can."""
+        idle_ms = now.time_elapsed - self.busy_ms
+        if self.downtime_ms and now.memory_total and idle_ms >= LAST_MS:
+            return (
+                f"all of its memory was sent {idle_ms // 1000} s ago, but QEMU does not switch "
+                "over. Migrate the VM with --offline"
+            )
+        rounds, ms = now.memory_iteration - self.round, now.time_elapsed - self.at_ms
+        if not self.is_out or rounds < LAST_ROUNDS or ms < LAST_MS:
+            return ""
+        written = now.memory_dirty_rate * now.memory_page_size
+        return (
+            f"it changes {written / MIB:.1f} MiB/s of its memory, and {now.memory_bps / MIB:.1f} "
+            f"MiB/s are sent: it would have to stand still for {now.downtime / 1000:.1f} s, and "
+            f"may for {self.downtime_ms / 1000:.1f} s"
+        )
+
+
+def _stage(now: Figures, *, halted: bool) -> Stage:
+    if halted:
+        return Stage.SWITCHING
+    if now.memory_total:
+        return Stage.MEMORY
+    return Stage.DISKS if now.disk_total else Stage.STARTING

@@ -1,0 +1,1 @@
+"""libvirt networks, DHCP reservations and the NICs of running guests."""

@@ -1,0 +1,121 @@
+"""Detects possible changes of a guest's IP address, for which libvirt has no event.
+
+Nothing is polled. libvirt's dnsmasq helper rewrites a network's status file for each DHCP lease,
+which inotify reports. Changes to the neighbour table come from rtnetlink.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Iterable
+from pathlib import Path
+
+from blixard.aiokit.filewatch import FileWatch
+from blixard.hypervisor.networks.neighbours import NeighbourWatch
+from blixard.model.errors import BlixardError, Code
+
+# The network driver's lease directory (the same LOCALSTATEDIR in every distribution).
+LEASES = Path("/var/lib/libvirt/dnsmasq")
+RETRY_SECONDS_MIN = 0.5
+RETRY_SECONDS_MAX = 60.0
+
+_log = logging.getLogger(__name__)
+
+Leases = dict[str, tuple[str, ...]]
+
+
+class AddressWatch:
+    """Reports the domains whose addresses may have changed, until closed.
+
+    :param leases: reads the addresses leased on the network ``nat``, by MAC.
+    :param changed: called on the event loop with a domain's uuid.
+    """
+
+    def __init__(
+        self,
+        *,
+        leases: Callable[[], Awaitable[Leases]],
+        changed: Callable[[str], None],
+        directory: Path = LEASES,
+    ) -> None:
+        self._read = leases
+        self._changed = changed
+        self._directory = directory
+        self._owners: dict[str, str] = {}  # MAC -> uuid
+        self._neighbours = NeighbourWatch(self._seen)
+        self._task: asyncio.Task[None] | None = None
+
+    def open(self) -> None:
+        """Start watching."""
+        try:
+            self._neighbours.open()
+        except OSError as error:
+            _log.warning("addresses on bridges are not followed: %s", error)
+        self.follow_leases()
+
+    async def close(self) -> None:
+        """Stop watching. Idempotent. Raises the error, if any, that ended the lease watcher."""
+        self._neighbours.close()
+        task, self._task = self._task, None
+        if task is None:
+            return
+        task.cancel()
+        (ended,) = await asyncio.gather(task, return_exceptions=True)
+        if isinstance(ended, Exception):
+            raise ended
+
+    def follow_leases(self) -> None:
+        """Start the lease watcher unless it is running.
+
+        The watcher exits if libvirt has never had a network or does not support networks.
+        """
+        if self._task is None or self._task.done():
+            self._task = asyncio.get_running_loop().create_task(self._follow_leases())
+
+    def owns(self, uuid: str, macs: Iterable[str]) -> None:
+        """Record that a domain has, or is about to have, NICs with these MAC addresses."""
+        self._owners.update(dict.fromkeys(macs, uuid))
+
+    def macs(self, uuid: str) -> tuple[str, ...]:
+        """Return the MAC addresses of a domain's current and former NICs."""
+        return tuple(mac for mac, owner in self._owners.items() if owner == uuid)
+
+    def forget(self, uuid: str) -> None:
+        """Drop the MAC addresses of a removed domain."""
+        self._owners = {mac: owner for mac, owner in self._owners.items() if owner != uuid}
+
+    def _seen(self, mac: str) -> None:
+        if not mac:  # notifications were lost, so any domain may have changed
+            for uuid in sorted(set(self._owners.values())):
+                self._changed(uuid)
+        elif mac in self._owners:
+            self._changed(self._owners[mac])
+
+    async def _follow_leases(self) -> None:
+        known: Leases = {}
+        try:
+            async with FileWatch(self._directory) as watch:
+                while True:
+                    now = await self._read_at_last()
+                    for mac in sorted(now.keys() | known.keys()):
+                        if now.get(mac) != known.get(mac):
+                            self._seen(mac)
+                    known = now
+                    if not await watch.changed():
+                        return
+        except (OSError, BlixardError) as error:
+            _log.info("leases are not followed: %s", error)
+
+    async def _read_at_last(self) -> Leases:
+        """Read the leases, retrying while libvirt is unavailable. Other errors propagate."""
+        delay = RETRY_SECONDS_MIN
+        while True:
+            try:
+                return await self._read()
+            except BlixardError as error:
+                if error.code is not Code.UNAVAILABLE:
+                    raise
+                _log.debug("cannot read the leases now: %s", error)
+            await asyncio.sleep(delay)
+            delay = min(2 * delay, RETRY_SECONDS_MAX)

@@ -1,0 +1,176 @@
+"""Maintains the DHCP reservations and DNS names of the network behind ``nat``.
+
+Every function blocks, may raise libvirtError, and is idempotent. A guest's reservations are stored
+in its mark. They are copied to a file that dnsmasq reads when the network is created, and when a
+guest is defined, changed, started or removed.
+
+virNetworkUpdate is avoided because it briefly removes the network's firewall rules: a connection
+that any guest opens at that moment is never translated, and hangs. It is used only for a network
+that an older version created without the file, until the host reboots.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import signal
+import threading
+from collections.abc import Collection, Mapping
+from pathlib import Path
+from typing import Any
+
+import libvirt
+
+from blixard.hypervisor.host.files import partial_path, translate_os_error
+from blixard.hypervisor.libvirt.connection.errors import is_no_domain, is_no_network, is_wrong_state
+from blixard.hypervisor.libvirt.definitions import mark_of
+from blixard.hypervisor.libvirt.xml.network import (
+    host_xml,
+    hosts_text,
+    names_text,
+    read_hosts,
+    read_network,
+)
+from blixard.model.subnet import is_guests
+
+# libvirt's directory for dnsmasq. On some hosts dnsmasq cannot read files elsewhere.
+DIRECTORY = Path("/var/lib/libvirt/dnsmasq")
+_RUNTIME = Path("/run/libvirt/network")
+
+_DELETE = libvirt.VIR_NETWORK_UPDATE_COMMAND_DELETE
+_ADD = libvirt.VIR_NETWORK_UPDATE_COMMAND_ADD_LAST
+_HOSTS = libvirt.VIR_NETWORK_SECTION_IP_DHCP_HOST
+_LIVE = libvirt.VIR_NETWORK_UPDATE_AFFECT_LIVE
+
+_log = logging.getLogger(__name__)
+_turn = threading.Lock()
+
+
+def hosts_file(name: str) -> Path:
+    """Return the path of a network's reservations file."""
+    return DIRECTORY / f"{name}.blixard"
+
+
+def begin(connect: Any, name: str, owner: str) -> Path:
+    """Write the reservations of all managed domains for a new network, and return the file."""
+    file, kept = hosts_file(name), _of_all(connect, owner)
+    with _turn:
+        _write(file, hosts_text(kept))
+    return file
+
+
+def _of_all(connect: Any, owner: str) -> dict[str, str]:
+    found: dict[str, str] = {}
+    for domain in connect.listAllDomains():
+        try:
+            mark = mark_of(domain)
+        except libvirt.libvirtError as error:
+            if is_no_domain(error):
+                continue
+            raise
+        if mark is not None and mark.owner == owner:
+            found |= mark.addresses
+    return found
+
+
+def keep(
+    connect: Any, name: str, owner: str, wanted: Mapping[str, str], gone: Collection[str] = ()
+) -> None:
+    """Reserve the `wanted` addresses, by MAC, and release those of the MACs in `gone`.
+
+    Does nothing if this backend has no such network. A new network starts with all reservations.
+    """
+    if not (wanted or gone):
+        return
+    try:
+        if name in connect.listNetworks():
+            with _turn:
+                _keep(connect, connect.networkLookupByName(name), owner, wanted, gone)
+    except libvirt.libvirtError as error:
+        if not (is_no_network(error) or is_wrong_state(error)):  # the network just stopped
+            raise
+
+
+def _keep(
+    connect: Any, network: Any, owner: str, wanted: Mapping[str, str], gone: Collection[str]
+) -> None:
+    found = read_network(network.XMLDesc())
+    if found.owner != owner:
+        return
+    file, kept = Path(found.hosts_file), found.kept
+    if found.hosts_file:
+        if not file.exists():  # the file was deleted externally
+            _write(file, hosts_text(_of_all(connect, owner)))
+        kept = read_hosts(file.read_text())
+    wanted = {mac: ip for mac, ip in wanted.items() if is_guests(found.subnet, ip)}
+    left = {
+        mac: ip for mac, ip in kept.items() if mac not in gone and ip not in wanted.values()
+    } | wanted
+    if left == kept:
+        return
+    if found.hosts_file:
+        _write(file, hosts_text(left))
+        _have_read(network.name())
+    else:
+        _update(network, kept, left)
+
+
+def keep_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str, str]) -> None:
+    """Set a managed network's DNS names, by address. Without names, remove the file."""
+    try:
+        if name not in connect.listNetworks():
+            return
+        found = read_network(connect.networkLookupByName(name).XMLDesc())
+    except libvirt.libvirtError as error:
+        if is_no_network(error) or is_wrong_state(error):  # the network just stopped
+            return
+        raise
+    if found.owner != owner or not found.names_file:
+        return
+    file, text = Path(found.names_file), names_text(names)
+    with _turn:
+        try:
+            if text == (file.read_text() if file.exists() else ""):
+                return
+            if text:
+                _write(file, text)
+            else:
+                file.unlink()
+        except OSError as error:
+            raise translate_os_error(error, "keeping names for guests") from error
+        _have_read(name)
+
+
+def _write(file: Path, text: str) -> None:
+    """Replace the file atomically. No fsync: like the network, it need not survive a reboot."""
+    partial = partial_path(file)
+    try:
+        if not file.parent.exists():  # libvirt creates it with the host's first network
+            file.parent.mkdir(exist_ok=True)
+            file.parent.chmod(0o755)  # as libvirt does, whatever the umask: dnsmasq runs as nobody
+        partial.write_text(text)
+        partial.chmod(0o644)  # dnsmasq runs as nobody
+        partial.replace(file)
+    except OSError as error:
+        raise translate_os_error(error, "keeping addresses for guests") from error
+
+
+def _have_read(name: str) -> None:
+    """Signal the network's dnsmasq to reload its files, as libvirt does."""
+    try:
+        pid = int((_RUNTIME / f"{name}.pid").read_text())
+        if f"/{name}.conf\0".encode() in Path(f"/proc/{pid}/cmdline").read_bytes():
+            os.kill(pid, signal.SIGHUP)
+    except (OSError, ValueError) as error:
+        _log.warning("the DHCP server of network %s is not there: %s", name, error)
+
+
+def _update(network: Any, kept: Mapping[str, str], left: Mapping[str, str]) -> None:
+    """Apply the changes in as few calls as possible, skipping addresses already leased."""
+    leased = {lease["mac"]: lease["ipaddr"] for lease in network.DHCPLeases()}
+    for mac, ip in kept.items():
+        if left.get(mac) != ip:
+            network.update(_DELETE, _HOSTS, -1, host_xml(mac, ip), _LIVE)
+    for mac, ip in left.items():
+        if kept.get(mac) != ip and leased.get(mac) != ip:
+            network.update(_ADD, _HOSTS, -1, host_xml(mac, ip), _LIVE)

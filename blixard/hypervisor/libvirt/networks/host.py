@@ -1,0 +1,150 @@
+"""Prepares the host's networks before a guest uses them.
+
+Every function blocks, may raise libvirtError, and is idempotent. The network behind ``nat`` is a
+transient libvirt network marked with the backend's owner. It is created when a guest needs it and
+lasts until the host reboots; libvirt never starts it automatically.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import Any
+
+import libvirt
+
+from blixard.hypervisor.libvirt.connection.errors import is_no_network, is_wrong_state
+from blixard.hypervisor.libvirt.networks.dhcp import begin, keep
+from blixard.hypervisor.libvirt.xml.network import nat_xml, read_network
+from blixard.hypervisor.libvirt.xml.nics import BRIDGE, NETWORK, Card
+from blixard.hypervisor.networks.table import NetworkTable, colliding_route
+from blixard.model.errors import BlixardError, Code
+
+_INTERFACES = Path("/sys/class/net")
+_ROUTES = Path("/proc/net/route")
+
+
+def prepare(
+    connect: Any,
+    cards: Iterable[Card],
+    table: NetworkTable,
+    owner: str,
+    addresses: Mapping[str, str],
+) -> None:
+    """Ensure that each NIC's network exists and that DHCP reserves `addresses`, by MAC.
+
+    Raises FAILED_PRECONDITION if a bridge is missing or the NAT network cannot be created.
+    """
+    for index, card in enumerate(cards):
+        if card.kind == BRIDGE:
+            _check_bridge(index, card.source, table)
+        elif card.kind == NETWORK and card.source == table.nat_name:
+            _ensure_nat(connect, table, owner)
+    keep(connect, table.nat_name, owner, addresses)
+
+
+def leases(connect: Any, /, *, name: str) -> dict[str, tuple[str, ...]]:
+    """Return a libvirt network's DHCP leases by MAC; empty if the network is not active."""
+    network = _find(connect, name)
+    if network is None:
+        return {}
+    found: dict[str, set[str]] = {}
+    try:
+        for lease in network.DHCPLeases():
+            found.setdefault(lease["mac"], set()).add(lease["ipaddr"])
+    except libvirt.libvirtError as error:
+        if not (is_wrong_state(error) or is_no_network(error)):
+            raise
+    return {mac: tuple(sorted(addresses)) for mac, addresses in found.items()}
+
+
+def offered(connect: Any, /, *, table: NetworkTable, owner: str) -> tuple[str, dict[str, int]]:
+    """Return the subnet of ``nat``, and the MTU of each configured network whose bridge exists.
+
+    An existing network keeps the subnet that it was created with, even if the setting has changed.
+    """
+    network = _find(connect, table.nat_name)
+    found = None if network is None else read_network(network.XMLDesc())
+    subnet = found.subnet if found is not None and found.owner == owner else table.nat_subnet
+    mtus = {name: _mtu(bridge) for name, bridge in sorted(table.bridges.items())}
+    return subnet, {name: mtu for name, mtu in mtus.items() if mtu}
+
+
+def _mtu(bridge: str) -> int:
+    try:
+        return int((_INTERFACES / bridge / "mtu").read_text())
+    except OSError:
+        return 0
+
+
+def _check_bridge(place: int, bridge: str, table: NetworkTable) -> None:
+    if (_INTERFACES / bridge / "bridge").is_dir():
+        return
+    names = sorted(name for name, known in table.bridges.items() if known == bridge)
+    network = names[0] if names else "?"
+    problem = "is no bridge" if (_INTERFACES / bridge).exists() else "does not exist"
+    raise BlixardError(
+        Code.FAILED_PRECONDITION,
+        f"network {network!r} is the bridge {bridge!r}, which {problem} on host "
+        f"{socket.gethostname()}: make it, or correct [networks.{network}] in the configuration",
+        field=f"nics.{place}.network",
+    )
+
+
+def _ensure_nat(connect: Any, table: NetworkTable, owner: str) -> None:
+    network = _find(connect, table.nat_name)
+    if network is not None:
+        _check_ours(network, table, owner)
+        return
+    route = colliding_route(table.nat_subnet, table.nat_name, _ROUTES.read_text())
+    if route:
+        raise _nat_problem(
+            f"{table.nat_subnet} overlaps the host's route {route}: set vm.nat_subnet to a free one"
+        )
+    if (_INTERFACES / table.nat_name).exists():
+        raise _nat_problem(
+            f"the host has an interface {table.nat_name} that is not ours: remove it, or set "
+            "vm.nat_network to another name"
+        )
+    xml = nat_xml(table, owner, str(begin(connect, table.nat_name, owner)))
+    try:
+        connect.networkCreateXMLFlags(xml, libvirt.VIR_NETWORK_CREATE_VALIDATE)
+    except libvirt.libvirtError as error:
+        if _find(connect, table.nat_name) is not None:
+            return  # a concurrent start of another guest created the network
+        if "dnsmasq" in str(error):
+            raise _nat_problem(
+                f"it needs dnsmasq: apt-get install dnsmasq-base ({error})"
+            ) from error
+        raise _nat_problem(f"libvirt could not make it: {error}") from error
+
+
+def _check_ours(network: Any, table: NetworkTable, owner: str) -> None:
+    found = read_network(network.XMLDesc()).owner
+    if found != owner or not network.isActive():
+        whose = "is not blixard's" if found is None else f"belongs to node {found!r}"
+        if found == owner:
+            whose = "is not active"
+        raise _nat_problem(
+            f"libvirt's network {table.nat_name!r} {whose} and is left alone: remove it (virsh "
+            f"net-destroy {table.nat_name}; virsh net-undefine {table.nat_name}), or set "
+            "vm.nat_network to another name"
+        )
+
+
+def _nat_problem(problem: str) -> BlixardError:
+    return BlixardError(
+        Code.FAILED_PRECONDITION,
+        f"network 'nat' is not available on host {socket.gethostname()}: {problem}",
+        field="nics",
+    )
+
+
+def _find(connect: Any, name: str) -> Any:
+    try:
+        return connect.networkLookupByName(name)
+    except libvirt.libvirtError as error:
+        if is_no_network(error):
+            return None
+        raise

@@ -1,0 +1,221 @@
+"""Hot-plugs the NICs of a running guest and finds their IP addresses.
+
+Every function blocks and may raise libvirtError. Source: virDomainAttachDeviceFlags,
+virDomainDetachDeviceFlags, virDomainUpdateDeviceFlags, virDomainInterfaceAddresses.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
+
+import libvirt
+
+from blixard.hypervisor.contract.backend import Nic
+from blixard.hypervisor.contract.network import USER_NETWORK_ADDRESS
+from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS
+from blixard.hypervisor.libvirt.networks.host import prepare
+from blixard.hypervisor.libvirt.pci_addresses import seat
+from blixard.hypervisor.libvirt.xml.domain import Definition
+from blixard.hypervisor.libvirt.xml.nics import (
+    BRIDGE,
+    NETWORK,
+    USER,
+    Card,
+    card,
+    interface,
+    interfaces,
+    kept_addresses,
+    read_card,
+)
+from blixard.hypervisor.networks.neighbours import neighbours
+from blixard.hypervisor.networks.table import NetworkTable
+from blixard.model.errors import BlixardError, Code
+from blixard.model.hardware import NicModel
+
+LINK_DOWN_SECONDS = 1.0
+"""Long enough for a busy guest to notice that a NIC's link was down."""
+
+_LIVE = libvirt.VIR_DOMAIN_AFFECT_LIVE
+_log = logging.getLogger(__name__)
+
+
+class Addresses(NamedTuple):
+    """A guest's IP addresses, and its DHCP leases by MAC."""
+
+    all: tuple[str, ...] = ()
+    leased: Mapping[str, str] = {}
+
+
+def bring(
+    connect: Any,
+    running: Any,
+    nics: Sequence[Nic],
+    table: NetworkTable,
+    owner: str,
+    *,
+    boot_roms: bool,
+) -> None:
+    """Attach, detach and reconnect a running guest's NICs until they match `nics`.
+
+    NICs are identified by MAC. A NIC's link is set down before the detach, because a guest can hold
+    on to a NIC indefinitely. This function then raises UNAVAILABLE, and the next call continues.
+    Raises FAILED_PRECONDITION if a network is missing or the guest has no free port.
+    """
+    wanted = {nic.mac: card(nic, table) for nic in nics}
+    for mac, element in _interfaces(running).items():
+        if mac not in wanted or _is_other_device(element, wanted[mac]):
+            _take_out(running, element)
+    left = _interfaces(running)
+    stuck = [mac for mac in left if mac not in wanted or _is_other_device(left[mac], wanted[mac])]
+    due = [
+        new
+        for mac, new in wanted.items()
+        if mac not in stuck and (mac not in left or read_card(left[mac]) != new)
+    ]
+    prepare(connect, due, table, owner, kept_addresses(nics))
+    for new in due:
+        if new.mac in left:
+            _connect(running, left[new.mac], new)
+        else:
+            _plug_in(
+                running,
+                new,
+                next(nic.model for nic in nics if nic.mac == new.mac),
+                boot_rom=boot_roms,
+            )
+    if stuck:
+        raise BlixardError(
+            Code.UNAVAILABLE,
+            f"the guest has not let go of interface {', '.join(stuck)}, which has no link any "
+            "more: it goes when the guest does, or at its next start",
+            field="nics",
+            retry_after=RETRY_AFTER_SECONDS,
+        )
+
+
+def renew(running: Any, live: Definition, wanted: Mapping[str, str]) -> None:
+    """Prompt a DHCP renewal for NICs whose reservation changed and is not yet leased.
+
+    Most DHCP clients renew as soon as the link comes back up. The others renew halfway through
+    their lease.
+
+    :param live: the live definition from before the update.
+    :param wanted: the reserved address of each MAC.
+    """
+    had = {live_card.mac for live_card in live.cards if live_card.kind == NETWORK}
+    changed = {mac for mac in had & wanted.keys() if live.addresses.get(mac) != wanted[mac]}
+    leased = _leased(running) if changed else {}
+    due = {mac for mac in changed if wanted[mac] not in leased.get(mac, ())}
+    if not due:
+        return
+    for state in ("down", "up"):
+        for mac, element in _interfaces(running).items():
+            if mac in due:
+                _set_link(running, element, state)
+        if state == "down":
+            time.sleep(LINK_DOWN_SECONDS)
+
+
+def addresses(running: Any, live: Definition) -> Addresses:
+    """Return a running guest's known IP addresses, in NIC order.
+
+    On ``user`` the address is fixed. On a libvirt network it comes from the DHCP lease. On a bridge
+    it comes from the host's neighbour table, and so is known only after host and guest have
+    exchanged packets. The table also covers a migrated guest whose lease is on another host.
+    """
+    kinds = {live_card.kind for live_card in live.cards}
+    leased = _leased(running) if NETWORK in kinds else {}
+    unleased = any(
+        live_card.kind == NETWORK and live_card.mac not in leased for live_card in live.cards
+    )
+    seen = _neighbours() if BRIDGE in kinds or unleased else {}
+    found: list[str] = []
+    for live_card in live.cards:
+        if live_card.kind == USER:
+            found.append(USER_NETWORK_ADDRESS)
+        elif live_card.kind == BRIDGE:
+            found += seen.get(live_card.mac, ())
+        elif live_card.kind == NETWORK:
+            kept = live.addresses.get(live_card.mac)
+            here = (kept,) if kept and kept in seen.get(live_card.mac, ()) else ()
+            found += leased.get(live_card.mac, here)
+    return Addresses(tuple(dict.fromkeys(found)), {mac: ips[0] for mac, ips in leased.items()})
+
+
+def _leased(running: Any) -> dict[str, tuple[str, ...]]:
+    found = running.interfaceAddresses(libvirt.VIR_DOMAIN_INTERFACE_ADDRESSES_SRC_LEASE)
+    return {
+        entry["hwaddr"]: tuple(address["addr"] for address in entry["addrs"])
+        for entry in found.values()
+        if entry["addrs"]
+    }
+
+
+def _neighbours() -> dict[str, tuple[str, ...]]:
+    try:
+        return neighbours()
+    except OSError as error:
+        _log.warning("cannot read the host's neighbour table: %s", error)
+        return {}
+
+
+def _interfaces(running: Any) -> dict[str, Element]:
+    return interfaces(fromstring(running.XMLDesc()))  # noqa: S314 - trusted XML from libvirtd
+
+
+def _is_other_device(element: Element, new: Card) -> bool:
+    """Return whether a NIC must be replaced, as for any change to or from the user network."""
+    return (read_card(element).kind == USER) != (new.kind == USER)
+
+
+def _plug_in(running: Any, new: Card, model: NicModel, *, boot_rom: bool) -> None:
+    element = interface(new, model, boot_rom=boot_rom)
+    seat(element, fromstring(running.XMLDesc()))  # noqa: S314 - trusted XML from libvirtd
+    try:
+        running.attachDeviceFlags(_text(element), _LIVE)
+    except libvirt.libvirtError as error:
+        if "PCI" not in str(error):
+            raise
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"the running guest has no free port for interface {new.mac}: it gets it at its next "
+            "start",
+            field="nics",
+        ) from error
+
+
+def _connect(running: Any, element: Element, new: Card) -> None:
+    """Connect an attached NIC to another network."""
+    element.set("type", new.kind)
+    for tag in ("source", "target"):
+        for part in element.findall(tag):
+            element.remove(part)
+    SubElement(element, "source", {new.kind: new.source})
+    running.updateDeviceFlags(_text(element), _LIVE)
+
+
+def _take_out(running: Any, element: Element) -> None:
+    """Set the link down and request the detach. libvirt waits a few seconds for the guest."""
+    _set_link(running, element, "down")
+    try:
+        running.detachDeviceFlags(_text(element), _LIVE)
+    except libvirt.libvirtError as error:
+        if "process of unplug" not in str(error):  # an earlier request is still pending
+            raise
+
+
+def _set_link(running: Any, element: Element, state: str) -> None:
+    link = element.find("link")
+    if link is None:
+        link = SubElement(element, "link", state="up")
+    if link.get("state") != state:
+        link.set("state", state)
+        running.updateDeviceFlags(_text(element), _LIVE)
+
+
+def _text(element: Element) -> str:
+    return tostring(element, encoding="unicode")

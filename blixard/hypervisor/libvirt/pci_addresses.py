@@ -1,0 +1,145 @@
+"""Keeps the PCI addresses of a domain's devices stable across definitions.
+
+A guest names its NICs by PCI address (enp1s0), and its network settings use those names. libvirt
+assigns missing addresses in its own order, so a hot-plugged device would get another address at the
+next boot and displace other devices.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
+
+import libvirt
+
+from blixard.hypervisor.libvirt.connection.errors import is_no_domain
+from blixard.hypervisor.libvirt.definitions import definition_xml
+
+_CONTROLLERS = {"virtio-serial", "usb", "scsi"}
+_CONVENTIONAL = {"e1000", "rtl8139", "vmxnet3"}
+"""NIC models that libvirt treats as conventional PCI and not PCI Express."""
+Places = dict[str, dict[str, str]]
+"""Maps a device's name to the attributes of its address."""
+
+
+def keeping_places(connect: Any, xml: str, known_elsewhere: str = "") -> str:
+    """Return `xml` with the domain's current PCI addresses, preferring the live definition's.
+
+    Blocks, and may raise libvirtError. Raises UNAVAILABLE if the domain's QEMU hangs.
+
+    :param known_elsewhere: the definition to use if the domain does not exist on this host yet.
+    """
+    root = _parsed(xml)
+    try:
+        domain = connect.lookupByUUIDString(root.findtext("uuid", ""))
+        known = [_parsed(definition_xml(domain))]
+        if domain.isActive():
+            known.insert(0, _parsed(definition_xml(domain, live=True)))
+    except libvirt.libvirtError as error:
+        if not is_no_domain(error):
+            raise
+        known = [_parsed(known_elsewhere)] if known_elsewhere else []
+    placed = place(root, *known)
+    seated = [seat(card, root) for card in root.findall("devices/interface")]
+    return _text(root) if placed or any(seated) else xml
+
+
+def settle(connect: Any, running: Any) -> None:
+    """Persist the PCI addresses of hot-plugged devices. Blocks, and may raise libvirtError."""
+    flags = libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE
+    definition = _parsed(running.XMLDesc(flags))
+    if place(definition, _parsed(running.XMLDesc())):
+        connect.defineXMLFlags(_text(definition), libvirt.VIR_DOMAIN_DEFINE_VALIDATE)
+
+
+def place(definition: Element, *known: Element) -> bool:
+    """Give each device its address from the first `known` definition that has the device.
+
+    Other devices lose their address if it is now taken. Returns whether anything changed. No I/O.
+    """
+    wanted: Places = {}
+    taken: set[str] = set()
+    for domain in known:
+        for name, element in _devices(domain):
+            address = _address(element)
+            if address is not None and name not in wanted and address["bus"] not in taken:
+                wanted[name] = address
+                taken.add(address["bus"])
+    changed, devices = False, dict(_devices(definition))
+    kept = {wanted[name]["bus"] for name in devices.keys() & wanted.keys()}
+    for name, element in devices.items():
+        before, after = _address(element), wanted.get(name)
+        if after is None and (before is None or before["bus"] not in kept):
+            continue
+        if before != after:
+            changed = True
+            for old in element.findall("address[@type='pci']"):
+                element.remove(old)
+            if after is not None:
+                SubElement(element, "address", after)
+    _add_ports(definition, max((int(bus, 16) for bus in kept), default=0))
+    return changed
+
+
+def seat(card: Element, domain: Element) -> bool:
+    """Assign the first free root port to a conventional PCI NIC that has no address.
+
+    Returns whether a port was assigned. libvirt would otherwise add a bridge, on which addresses
+    are not preserved, and could not hot-plug the NIC into a guest without a bridge. No I/O.
+    """
+    model = card.find("model")
+    if model is None or model.get("type") not in _CONVENTIONAL or _address(card) is not None:
+        return False
+    taken = {
+        int(address["bus"], 16)
+        for address in map(_address, domain.iterfind("devices/*"))
+        if address
+    }
+    ports = domain.iterfind("devices/controller[@model='pcie-root-port']")
+    free = {int(port.get("index", "0")) for port in ports} - taken
+    if free:
+        bus = f"{min(free):#04x}"
+        SubElement(card, "address", type="pci", domain="0", bus=bus, slot="0", function="0")
+    return bool(free)
+
+
+def _devices(domain: Element) -> Iterator[tuple[str, Element]]:
+    """Yield each device that occupies a root port, with a name that is unique in the domain."""
+    for element in domain.iterfind("devices/*"):
+        mac, target = element.find("mac"), element.find("target")
+        if element.tag == "interface" and mac is not None:
+            yield f"interface {mac.get('address', '').lower()}", element
+        elif element.tag == "disk" and target is not None and target.get("bus") == "virtio":
+            yield f"disk {target.get('dev')}", element
+        elif element.tag in {"memballoon", "rng"}:
+            yield element.tag, element
+        elif element.get("type") in _CONTROLLERS and element.get("model") != "none":
+            yield f"controller {element.get('type')} {element.get('index', '0')}", element
+
+
+def _address(device: Element) -> dict[str, str] | None:
+    """Return the device's PCI address if it is on a root port. Bus 0 is the root bus."""
+    found = device.find("address[@type='pci']")
+    if found is None or not int(found.get("bus", "0"), 16):
+        return None
+    return dict(found.attrib)
+
+
+def _add_ports(definition: Element, count: int) -> None:
+    """Ensure that root ports 1 to `count` exist."""
+    devices = definition.find("devices")
+    assert devices is not None, "a domain has devices"
+    existing = {int(port.get("index", "0")) for port in devices.iterfind("controller[@type='pci']")}
+    for index in range(1, count + 1):
+        if index not in existing:
+            SubElement(devices, "controller", type="pci", index=str(index), model="pcie-root-port")
+
+
+def _parsed(xml: str) -> Element:
+    # S314 concerns untrusted XML. This XML comes from Blixard or from libvirtd, which is root.
+    return fromstring(xml)  # noqa: S314
+
+
+def _text(root: Element) -> str:
+    return tostring(root, encoding="unicode")

@@ -1,0 +1,1 @@
+"""Internal snapshots of domains. Start with `calls`."""

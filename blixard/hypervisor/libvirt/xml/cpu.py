@@ -1,0 +1,107 @@
+"""Writes a guest's CPU and machine type, and parses a host's, in libvirt's XML. No I/O.
+
+Source: https://libvirt.org/formatdomain.html#cpu-model-and-topology,
+https://libvirt.org/formatdomaincaps.html.
+"""
+
+from __future__ import annotations
+
+from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
+
+from msgspec.structs import replace
+
+from blixard.hypervisor.contract.backend import Accelerator, Domain
+from blixard.model.host_cpu import HostCpu
+
+MACHINE = "q35"
+_VERSIONED = f"pc-{MACHINE}-"
+# Nested virtualization features. A CPU with vmx gets all of these that its host has.
+_NESTED = "vmx-"
+
+
+def machine(domain: Domain) -> str:
+    """Return the machine type. libvirt expands an unversioned type to the newest version."""
+    return MACHINE if domain.platform is None else domain.platform.machine
+
+
+def cpu(domain: Domain, accelerator: Accelerator) -> Element:
+    """Return the CPU element for the domain's CPU baseline, or for the host's CPU.
+
+    Features are not checked at start, so a host that lost a feature in an update starts its guests
+    without that feature. libvirt records the actual features in the live definition and checks them
+    on a migration's target.
+    """
+    wanted = None if domain.platform is None else domain.platform.cpu
+    if wanted is not None and wanted.accelerator == accelerator.value:
+        found = Element("cpu", mode="custom", match="exact", check="none")
+        SubElement(found, "model", fallback="forbid").text = wanted.model
+        SubElement(found, "vendor").text = wanted.vendor
+        if wanted.address_bits:  # a named model defaults to 40, too few for 1 TiB of memory
+            SubElement(found, "maxphysaddr", mode="emulate", bits=str(wanted.address_bits))
+        for policy, names in (("require", wanted.added), ("disable", wanted.missing)):
+            for name in names:
+                SubElement(found, "feature", policy=policy, name=name)
+        return found
+    if accelerator is Accelerator.KVM:
+        return Element("cpu", mode="host-passthrough", check="none", migratable="on")
+    # Enable everything TCG emulates: current distributions need more than the default qemu64.
+    return Element("cpu", mode="maximum", check="none", migratable="on")
+
+
+def host_model(capabilities: str) -> str:
+    """Return the host-model CPU in domain capabilities as a ``<cpu>`` element; '' if none."""
+    mode = _parsed(capabilities).find("cpu/mode[@name='host-model'][@supported='yes']")
+    if mode is None or mode.find("model") is None:
+        return ""
+    found = Element("cpu")
+    found.extend(mode)
+    return tostring(found, encoding="unicode")
+
+
+def machines(capabilities: str) -> tuple[str, ...]:
+    """Return the versioned machine types in a host's capabilities, sorted."""
+    found = _parsed(capabilities).iterfind("guest/arch[@name='x86_64']/machine")
+    names = {element.text or "" for element in found}
+    return tuple(sorted(name for name in names if name.startswith(_VERSIONED)))
+
+
+def of_processor(cpu: HostCpu, capabilities: str) -> HostCpu:
+    """Add the processor signature and address width from a host's capabilities to `cpu`."""
+    host = _parsed(capabilities)
+    signature, width = host.find("host/cpu/signature"), host.find("host/cpu/maxphysaddr")
+    fields = () if signature is None else map(signature.get, ("family", "model", "stepping"))
+    return replace(
+        cpu,
+        signature="/".join(field or "" for field in fields),
+        address_bits=0 if width is None else int(width.get("bits", "0")),
+    )
+
+
+def read_cpu(short: str, whole: str, models: tuple[str, ...]) -> HostCpu:
+    """Parse libvirt's two descriptions of a CPU.
+
+    :param short: the model and the differences from that model.
+    :param whole: the expanded list of all features.
+    :param models: the model names that libvirt knows.
+    """
+    brief = _parsed(short)
+    return HostCpu(
+        vendor=brief.findtext("vendor", ""),
+        model=brief.findtext("model", ""),
+        features=_features(_parsed(whole), "require"),
+        added=_features(brief, "require"),
+        missing=_features(brief, "disable"),
+        models=models,
+    )
+
+
+def _features(element: Element, policy: str) -> tuple[str, ...]:
+    found = (
+        feature.get("name", "") for feature in element.iterfind(f"feature[@policy='{policy}']")
+    )
+    return tuple(sorted(name for name in found if not name.startswith(_NESTED)))
+
+
+def _parsed(xml: str) -> Element:
+    # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
+    return fromstring(xml)  # noqa: S314

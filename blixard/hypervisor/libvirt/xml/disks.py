@@ -1,0 +1,130 @@
+"""Writes and reads volumes and CD-ROM drives in domain XML. No I/O.
+
+Source: https://libvirt.org/formatdomain.html#hard-drives-floppy-disks-cdroms
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from string import ascii_lowercase
+from xml.etree.ElementTree import Element, SubElement
+
+from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
+from blixard.hypervisor.libvirt.xml.hardware import connect
+from blixard.model.hardware import DiskBus
+from blixard.model.validate import disk_serial
+
+CDROM, DRIVERS = "sda", "sdb"
+_ALIAS = "ua-volume-"  # libvirt preserves aliases that begin with "ua-"
+_TARGETS = tuple(f"vd{letter}" for letter in ascii_lowercase[2:])
+
+
+def add_disks(devices: Element, disks: tuple[Disk, ...], cache: str, bus: DiskBus) -> None:
+    """Add the volumes, starting at the first target after the root disk and the seed."""
+    for target, disk in zip(_TARGETS, disks, strict=False):
+        devices.append(disk_element(disk, target, cache, bus))
+
+
+def disk_element(disk: Disk, target: str, cache: str, bus: DiskBus = DiskBus.VIRTIO) -> Element:
+    """Return a volume's element. Its alias marks it as a Blixard volume and holds its name."""
+    element = Element("disk", type="file", device="disk")
+    SubElement(
+        element,
+        "driver",
+        name="qemu",
+        type="qcow2",
+        cache=cache,
+        error_policy="stop",
+        discard="unmap",
+    )
+    SubElement(element, "source", file=disk.path)
+    SubElement(element, "backingStore")
+    connect(element, target, bus)
+    if disk.read_only:
+        SubElement(element, "readonly")
+    SubElement(element, "serial").text = disk_serial(disk.name)
+    SubElement(element, "alias", name=_ALIAS + disk.name)
+    return element
+
+
+def copy_queues(root: Element, disk: Element) -> None:
+    """Give a disk the queue count of the running guest's other disks, if they specify one."""
+    queues = root.find("devices/disk/driver[@queues]")
+    driver = disk.find("driver")
+    if queues is not None and driver is not None:
+        driver.set("queues", queues.get("queues", ""))
+
+
+def add_drives(devices: Element, domain: Domain) -> None:
+    """Add the CD-ROM drive, which boots after the root disk, and a drivers drive if needed."""
+    devices.append(cdrom_element(domain.cdrom))
+    if domain.drivers is not None:
+        devices.append(cdrom_element(domain.drivers, DRIVERS))
+
+
+def cdrom_element(cdrom: Cdrom | None, drive: str = CDROM) -> Element:
+    """Return a CD-ROM drive's element. The image is shared, so libvirt must not chown it."""
+    element = Element("disk", type="file", device="cdrom")
+    SubElement(element, "driver", name="qemu", type="raw")
+    if cdrom is not None:
+        source = SubElement(element, "source", file=cdrom.path)
+        SubElement(source, "seclabel", model="dac", relabel="no")
+    SubElement(element, "target", dev=drive, bus="sata")
+    SubElement(element, "readonly")
+    if drive == CDROM:
+        SubElement(element, "boot", order="2")
+    return element
+
+
+def volumes(root: Element) -> Iterator[tuple[str, Element]]:
+    """Yield the file path and element of each volume in a domain's XML."""
+    for disk in root.iterfind("devices/disk"):
+        source = disk.find("source")
+        if source is not None and is_volume(disk):
+            yield source.get("file", ""), disk
+
+
+def is_volume(disk: Element) -> bool:
+    """Return whether a disk is a Blixard volume."""
+    alias = disk.find("alias")
+    return alias is not None and alias.get("name", "").startswith(_ALIAS)
+
+
+def volume_name(disk: Element) -> str:
+    """Return the name of the volume that a disk element represents."""
+    alias = disk.find("alias")
+    assert alias is not None, "volumes() gives only such"
+    return alias.get("name", "").removeprefix(_ALIAS)
+
+
+def target(disk: Element) -> str:
+    """Return a disk's target name, such as ``vdc``."""
+    found = disk.find("target")
+    return "" if found is None else found.get("dev", "")
+
+
+def free_target(root: Element) -> str:
+    """Return the first unused target name for a volume."""
+    taken = {target(disk) for disk in root.iterfind("devices/disk")}
+    return next(name for name in _TARGETS if name not in taken)
+
+
+def disc(root: Element, drive: str = CDROM) -> str:
+    """Return the path of the image in a CD-ROM drive; empty without a disc or drive."""
+    for disk in root.iterfind("devices/disk"):
+        if target(disk) == drive:
+            source = disk.find("source")
+            return "" if source is None else source.get("file", "")
+    return ""
+
+
+def has_drive(root: Element, drive: str = CDROM) -> bool:
+    """Return whether the domain has the CD-ROM drive. Guests from older versions have none."""
+    return any(target(disk) == drive for disk in root.iterfind("devices/disk"))
+
+
+def bus_of(root: Element) -> DiskBus:
+    """Return the domain's disk bus, taken from its root disk."""
+    found = root.find("devices/disk/target[@dev='vda']")
+    named = "" if found is None else found.get("bus", "")
+    return next((bus for bus in DiskBus if bus.value == named), DiskBus.VIRTIO)

@@ -1,0 +1,322 @@
+"""Generates domain XML, and parses the parts that Blixard reads back. No I/O.
+
+Source: https://libvirt.org/formatdomain.html. The tests validate the output against libvirt's
+schema. Only x86-64 with machine type q35 is supported.
+
+The definition deliberately omits autostart (only the node decides what starts), a listen address
+for the display, and the emulator path (libvirt finds it).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import StrEnum
+from xml.etree.ElementTree import (
+    Element,
+    ParseError,
+    SubElement,
+    fromstring,
+    indent,
+    register_namespace,
+    tostring,
+)
+
+import msgspec
+
+from blixard.hypervisor.contract.backend import Accelerator, Domain, Overlay, Seed
+from blixard.hypervisor.host.check import check_domain, check_owner
+from blixard.hypervisor.libvirt.xml import cpu as cpu_xml
+from blixard.hypervisor.libvirt.xml import hardware as hardware_xml
+from blixard.hypervisor.libvirt.xml import machine as machine_xml
+from blixard.hypervisor.libvirt.xml.disks import add_disks, add_drives
+from blixard.hypervisor.libvirt.xml.metadata import (
+    NAMESPACE,
+    REVERT_NAMESPACE,
+    number,
+    read_mark,
+    write_addresses,
+)
+from blixard.hypervisor.libvirt.xml.nics import (
+    Card,
+    card,
+    cards,
+    has_boot_roms,
+    interface,
+    kept_addresses,
+)
+from blixard.hypervisor.libvirt.xml.pci_ports import add_hotplug_ports
+from blixard.hypervisor.libvirt.xml.shape import changed, shape
+from blixard.hypervisor.networks.table import BUILT_IN_ALONE, NetworkTable
+from blixard.model.errors import BlixardError, Code
+from blixard.model.hardware import DiskBus, GuestClock
+
+MARK_PREFIX = "blixard"
+_MARK = f"{{{NAMESPACE}}}domain"
+ROOT_DISK = "vda"
+AGENT_CHANNEL = "org.qemu.guest_agent.0"
+REVERT_PREFIX = "blixard-revert"
+_REVERT = f"{{{REVERT_NAMESPACE}}}revert"
+
+register_namespace(MARK_PREFIX, NAMESPACE)
+
+
+class Cache(StrEnum):
+    """How QEMU opens the root disk."""
+
+    NONE = "none"  # O_DIRECT: only the guest caches data
+    WRITEBACK = "writeback"  # for file systems without O_DIRECT; a guest's flush still reaches disk
+
+
+class Definition(msgspec.Struct, frozen=True, kw_only=True):
+    """The values parsed from a definition that has a mark.
+
+    :param disk_path: the root disk's file; empty if the disk was removed outside Blixard.
+    :param changed: the parts of the definition that have drifted.
+    :param boot_revision: in a live definition, the revision that the guest booted from.
+    :param vcpus: the current count. Like ``memory_kib``, it can grow to its maximum without a
+        restart. These four values are 0 if the XML omits them.
+    :param has_display: whether the domain has a graphical display.
+    :param reverting: the request number in the note from revert_xml(); 0 without a note.
+    :param machine: the machine type.
+    :param platform: the CPU baseline's number; in a live definition, the number at boot.
+    :param addresses: the DHCP reservations of the domain's NICs, by MAC address.
+    :param accelerator: the accelerator that the domain type requires.
+    """
+
+    uuid: str
+    name: str
+    revision: int
+    directory: str
+    owner: str
+    cards: tuple[Card, ...]
+    disk_path: str = ""
+    changed: tuple[str, ...] = ()
+    boot_revision: int = 0
+    vcpus: int = 0
+    max_vcpus: int = 0
+    memory_kib: int = 0
+    max_memory_kib: int = 0
+    has_display: bool = False
+    reverting: int = 0
+    machine: str = ""
+    platform: int = 0
+    addresses: Mapping[str, str] = {}
+    accelerator: Accelerator | None = None
+
+
+def domain_xml(
+    domain: Domain,
+    accelerator: Accelerator,
+    cache: Cache,
+    owner: str = "",
+    networks: NetworkTable = BUILT_IN_ALONE,
+) -> str:
+    """Return the persistent definition. Raises INVALID_ARGUMENT for an invalid value."""
+    check_domain(domain, networks.names)
+    root = Element("domain", type=_DOMAIN_TYPE[accelerator])
+    _text(root, "name", domain.name)
+    _text(root, "uuid", domain.uuid)
+    mark = _mark(domain, owner, 0 if domain.platform is None else domain.platform.number)
+    SubElement(root, "metadata").append(mark)
+    machine_xml.add_memory(root, domain)
+    machine_xml.add_vcpus(root, domain)
+    _add_board(root, domain, accelerator)
+    devices = SubElement(root, "devices")
+    _add_overlay(devices, domain.overlay, cache, domain.disk_bus)
+    if domain.seed is not None:
+        _add_seed(devices, domain.seed, domain.disk_bus)
+    add_disks(devices, domain.disks, cache.value, domain.disk_bus)
+    add_drives(devices, domain)
+    hardware_xml.add_controllers(devices, domain)
+    machine_xml.add_disk_queues(devices, domain)
+    for nic in domain.nics:
+        devices.append(interface(card(nic, networks), nic.model, boot_rom=has_boot_roms(domain)))
+    _add_console(devices, domain.console_log)
+    _add_helpers(devices, domain)
+    hardware_xml.add_tpm(devices, domain)
+    mark.attrib |= shape(root)
+    add_hotplug_ports(devices)
+    indent(root)
+    return tostring(root, encoding="unicode") + "\n"
+
+
+def mark_xml(domain: Domain, owner: str, *, boot_revision: int, platform: int = 0) -> str:
+    """Return the mark for virDomainSetMetadata, without the namespace that libvirt adds.
+
+    ``boot_revision`` and ``platform`` are the values that the running guest booted with.
+    """
+    mark = _mark(domain, owner, platform).attrib | {"boot": str(boot_revision)}
+    return tostring(Element("domain", mark), encoding="unicode")
+
+
+def _mark(domain: Domain, owner: str, platform: int) -> Element:
+    mark = {"revision": str(domain.revision), "directory": domain.directory}
+    if platform:
+        mark["platform"] = str(platform)
+    mark |= write_addresses(kept_addresses(domain.nics))
+    if owner:
+        mark["owner"] = check_owner(owner)
+    return Element(_MARK, mark)
+
+
+def read_definition(xml: str) -> Definition | None:
+    """Parse domain XML that libvirt returned; None if it has no mark.
+
+    Raises INTERNAL for text that is not XML.
+    """
+    root = parsed(xml)
+    element = root.find(f"metadata/{_MARK}")
+    if element is None:
+        return None
+    mark = read_mark(element.attrib)
+    return Definition(
+        uuid=root.findtext("uuid", ""),
+        name=root.findtext("name", ""),
+        revision=mark.revision,
+        directory=mark.directory,
+        owner=mark.owner,
+        cards=cards(root),
+        disk_path=root_disk_path(root),
+        changed=changed(element.attrib, root),
+        boot_revision=mark.boot_revision,
+        has_display=root.find("devices/graphics") is not None,
+        **machine_xml.read_sizes(root),
+        reverting=_reverting(root),
+        machine="" if (system := root.find("os/type")) is None else system.get("machine", ""),
+        platform=mark.platform,
+        addresses=mark.addresses,
+        accelerator=_ACCELERATOR.get(root.get("type", "")),
+    )
+
+
+def unmarked_disk(xml: str) -> str:
+    """Return the root disk's path if the definition has no mark; otherwise ''."""
+    root = parsed(xml)
+    return "" if root.find(f"metadata/{_MARK}") is not None else root_disk_path(root)
+
+
+def parsed(xml: str) -> Element:
+    """Parse XML from libvirt. Raises INTERNAL if it is malformed."""
+    try:
+        # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
+        return fromstring(xml)  # noqa: S314
+    except ParseError as error:
+        raise BlixardError(Code.INTERNAL, f"libvirt returned malformed XML: {error}") from error
+
+
+def agent_state(xml: str) -> str:
+    """Return the agent channel's state in live XML: ``connected``, ``disconnected`` or ''.
+
+    Raises INTERNAL for text that is not XML.
+    """
+    for target in parsed(xml).iterfind("devices/channel/target"):
+        if target.get("name") == AGENT_CHANNEL:
+            return target.get("state", "")
+    return ""
+
+
+def revert_xml(order: int) -> str:
+    """Return the metadata that records a revert request, for virDomainSetMetadata."""
+    return tostring(Element("revert", order=str(order)), encoding="unicode")
+
+
+def _reverting(root: Element) -> int:
+    note = root.find(f"metadata/{_REVERT}")
+    return 0 if note is None else number(note.get("order", ""))
+
+
+def root_disk_path(root: Element) -> str:
+    """Return the root disk's file; '' if the disk was removed from the definition."""
+    for disk in root.iterfind("devices/disk"):
+        target, source = disk.find("target"), disk.find("source")
+        if target is not None and source is not None and target.get("dev") == ROOT_DISK:
+            return source.get("file", "")
+    return ""
+
+
+_DOMAIN_TYPE = {Accelerator.KVM: "kvm", Accelerator.TCG: "qemu"}
+_ACCELERATOR = {name: accelerator for accelerator, name in _DOMAIN_TYPE.items()}
+_OFFSET = {GuestClock.UTC: "utc", GuestClock.LOCAL: "localtime"}
+
+
+def _add_board(root: Element, domain: Domain, accelerator: Accelerator) -> None:
+    system = SubElement(root, "os")
+    _text(system, "type", "hvm", arch="x86_64", machine=cpu_xml.machine(domain))
+    machine_xml.add_firmware(system, domain)
+    features = SubElement(root, "features")
+    SubElement(features, "acpi")
+    SubElement(features, "apic")
+    hardware_xml.add_features(features, domain, accelerator)
+    cpu = cpu_xml.cpu(domain, accelerator)
+    hardware_xml.add_topology(cpu, domain)
+    root.append(cpu)
+    clock = SubElement(root, "clock", offset=_OFFSET[domain.clock])
+    SubElement(clock, "timer", name="rtc", tickpolicy="catchup")
+    SubElement(clock, "timer", name="pit", tickpolicy="delay")
+    SubElement(clock, "timer", name="hpet", present="no")
+    if domain.hyperv:
+        SubElement(clock, "timer", name="hypervclock", present="yes")
+    _text(root, "on_poweroff", "destroy")
+    _text(root, "on_reboot", "restart")
+    # Do not restart: a crash must be visible, and only the node decides what starts.
+    _text(root, "on_crash", "destroy")
+    power = SubElement(root, "pm")
+    # A suspended guest responds neither to the power button nor to monitoring.
+    SubElement(power, "suspend-to-mem", enabled="no")
+    SubElement(power, "suspend-to-disk", enabled="no")
+
+
+def _add_overlay(devices: Element, overlay: Overlay, cache: Cache, bus: DiskBus) -> None:
+    disk = SubElement(devices, "disk", type="file", device="disk")
+    SubElement(
+        disk,
+        "driver",
+        name="qemu",
+        type="qcow2",
+        cache=cache.value,
+        error_policy="stop",  # a full disk pauses the guest instead of corrupting it
+        discard="unmap",
+    )
+    SubElement(disk, "source", file=overlay.path)
+    backing = SubElement(disk, "backingStore", type="file")
+    SubElement(backing, "format", type=overlay.base_format)
+    base = SubElement(backing, "source", file=overlay.base_path)
+    # Many domains share the base image, so libvirt must not change its owner.
+    SubElement(base, "seclabel", model="dac", relabel="no")
+    SubElement(backing, "backingStore")
+    hardware_xml.connect(disk, ROOT_DISK, bus)
+    SubElement(disk, "boot", order="1")
+
+
+def _add_seed(devices: Element, seed: Seed, bus: DiskBus) -> None:
+    # virtio has no CD-ROM drives, and SATA has no read-only disks.
+    kind = "disk" if bus is DiskBus.VIRTIO else "cdrom"
+    disk = SubElement(devices, "disk", type="file", device=kind)
+    SubElement(disk, "driver", name="qemu", type="raw")
+    SubElement(disk, "source", file=seed.path)
+    hardware_xml.connect(disk, "vdb", bus)
+    SubElement(disk, "readonly")
+
+
+def _add_console(devices: Element, log_path: str) -> None:
+    serial = SubElement(devices, "serial", type="pty")
+    SubElement(serial, "log", file=log_path, append="on")
+    SubElement(serial, "target", type="isa-serial", port="0")
+    console = SubElement(devices, "console", type="pty")
+    SubElement(console, "log", file=log_path, append="on")
+    SubElement(console, "target", type="serial", port="0")
+
+
+def _add_helpers(devices: Element, domain: Domain) -> None:
+    machine_xml.add_usb(devices, domain)
+    agent = SubElement(devices, "channel", type="unix")
+    SubElement(agent, "target", type="virtio", name=AGENT_CHANNEL)
+    machine_xml.add_screen(devices, domain)
+    machine_xml.add_balloon(devices, domain)
+    rng = SubElement(devices, "rng", model="virtio")
+    _text(rng, "backend", "/dev/urandom", model="random")
+    SubElement(devices, "panic", model="isa")
+
+
+def _text(parent: Element, tag: str, text: str, **attributes: str) -> None:
+    SubElement(parent, tag, attributes).text = text

@@ -1,0 +1,77 @@
+"""Writes disk buses, the TPM and Windows-specific features in domain XML. No I/O.
+
+Source: https://libvirt.org/formatdomain.html. A disk has the same target name on every bus (vda is
+the root disk). Only libvirt uses that name, and the bus address is set explicitly.
+"""
+
+from __future__ import annotations
+
+from string import ascii_lowercase
+from xml.etree.ElementTree import Element, SubElement
+
+from blixard.hypervisor.contract.backend import Accelerator, Domain
+from blixard.model.hardware import DiskBus
+
+_SATA_PORTS = 6
+_SATA_DRIVES = 2
+"""The first SATA ports are reserved for the CD-ROM drives."""
+_SATA_SLOT = 0x18
+"""A slot on the root bus, clear of the root ports. libvirt would otherwise add a PCI bridge."""
+
+_ENLIGHTENMENTS = ("relaxed", "vapic", "spinlocks")
+_ENLIGHTENMENTS_OF_KVM = ("vpindex", "runtime", "synic", "stimer", "tlbflush", "ipi")
+"""Enlightenments that QEMU's docs/system/i386/hyperv.rst recommends and that allow migration."""
+
+
+def connect(disk: Element, name: str, bus: DiskBus) -> None:
+    """Set a disk's target name, such as ``vdc``, and the bus address derived from that name."""
+    SubElement(disk, "target", dev=name, bus=bus.value)
+    if bus is DiskBus.VIRTIO:
+        return
+    controller, unit = 0, ascii_lowercase.index(name[-1])
+    if bus is DiskBus.SATA:
+        controller, unit = divmod(unit + _SATA_DRIVES, _SATA_PORTS)
+    place = {"controller": str(controller), "bus": "0", "target": "0", "unit": str(unit)}
+    SubElement(disk, "address", {"type": "drive", **place})
+
+
+def add_controllers(devices: Element, domain: Domain) -> None:
+    """Add the disk controllers. Call this after all disks have been added."""
+    if domain.disk_bus is DiskBus.SCSI:
+        scsi = SubElement(devices, "controller", type="scsi", index="0", model="virtio-scsi")
+        if domain.max_vcpus:  # see blixard.hypervisor.libvirt.xml.machine.add_disk_queues
+            SubElement(scsi, "driver", queues=str(domain.vcpus))
+    used = {int(address.get("controller", "0")) for address in devices.iterfind("disk/address")}
+    for index in sorted(used - {0}):  # the first SATA controller is part of the machine
+        sata = SubElement(devices, "controller", type="sata", index=str(index))
+        slot = f"{_SATA_SLOT + index:#04x}"
+        SubElement(sata, "address", type="pci", domain="0", bus="0", slot=slot, function="0")
+
+
+def add_tpm(devices: Element, domain: Domain) -> None:
+    """Add a swtpm TPM 2.0 whose state outlives the definition
+    (blixard.hypervisor.libvirt.domain.tpm_state).
+    """
+    if domain.tpm:
+        tpm = SubElement(devices, "tpm", model="tpm-crb")
+        SubElement(tpm, "backend", type="emulator", version="2.0", persistent_state="yes")
+
+
+def add_features(features: Element, domain: Domain, accelerator: Accelerator) -> None:
+    """Add the Hyper-V enlightenments, and SMM, which protects the secure boot keys."""
+    if domain.hyperv:
+        hyperv = SubElement(features, "hyperv", mode="custom")
+        more = _ENLIGHTENMENTS_OF_KVM if accelerator is Accelerator.KVM else ()
+        for name in (*_ENLIGHTENMENTS, *more):
+            feature = SubElement(hyperv, name, state="on")
+            if name == "spinlocks":
+                feature.set("retries", "8191")
+    if domain.secure_boot:
+        SubElement(features, "smm", state="on")
+
+
+def add_topology(cpu: Element, domain: Domain) -> None:
+    """Present a Windows guest's vCPUs as cores: non-server editions use at most two sockets."""
+    if domain.hyperv:
+        cores = str(domain.max_vcpus or domain.vcpus)
+        SubElement(cpu, "topology", sockets="1", cores=cores, threads="1")

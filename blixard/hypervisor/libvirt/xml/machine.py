@@ -1,0 +1,126 @@
+"""Writes vCPUs, memory, firmware and the display in domain XML. No I/O.
+
+Source: https://libvirt.org/formatdomain.html. Options that a domain does not use are omitted, so
+that definitions from older versions stay unchanged.
+"""
+
+from __future__ import annotations
+
+from xml.etree.ElementTree import Element, SubElement
+
+from blixard.hypervisor.contract.backend import Domain
+from blixard.hypervisor.host.check import nvram_path
+from blixard.model.vm import Firmware, Graphics
+
+
+def add_memory(root: Element, domain: Domain) -> None:
+    """Add the current and maximum memory. The balloon holds the difference."""
+    _add_text(root, "memory", domain.max_memory_mib or domain.memory_mib, unit="MiB")
+    if domain.max_memory_mib:
+        _add_text(root, "currentMemory", domain.memory_mib, unit="MiB")
+
+
+def add_vcpus(root: Element, domain: Domain) -> None:
+    """Add the current vCPU count and the maximum for hot-plug."""
+    vcpu = _add_text(root, "vcpu", domain.max_vcpus or domain.vcpus, placement="static")
+    if domain.max_vcpus:
+        vcpu.set("current", str(domain.vcpus))
+
+
+def add_disk_queues(devices: Element, domain: Domain) -> None:
+    """Fix the queue count of each virtio disk if vCPUs can be hot-plugged.
+
+    QEMU defaults to the vCPU count at start. A QEMU that loads the memory of a guest with
+    hot-plugged vCPUs would start with more queues, which would not match the saved state.
+    """
+    if not domain.max_vcpus:
+        return
+    for disk in devices.iterfind("disk"):
+        driver = disk.find("driver")
+        if driver is not None and disk.find("target[@bus='virtio']") is not None:
+            driver.set("queues", str(domain.vcpus))
+
+
+def pin_added_vcpus(domain: Element) -> bool:
+    """Mark hot-plugged vCPUs as present from the start. Return whether there were any.
+
+    libvirt adds hot-pluggable vCPUs after QEMU has started, but QEMU needs them before it loads a
+    snapshot. It otherwise exits with "Unknown savevm section or instance 'cpu_common'".
+    """
+    added = domain.findall("vcpus/vcpu[@enabled='yes'][@hotpluggable='yes']")
+    for vcpu in added:
+        vcpu.set("hotpluggable", "no")
+    return bool(added)
+
+
+def add_firmware(system: Element, domain: Domain) -> None:
+    """Add UEFI firmware that libvirt selects, with the variables in the domain's directory.
+
+    Secure boot is explicitly disabled unless requested. libvirt would prefer firmware with enrolled
+    keys, which cannot boot an image with an unsigned loader.
+    """
+    if domain.firmware is Firmware.BIOS:
+        return
+    system.set("firmware", "efi")
+    wanted = SubElement(system, "firmware")
+    SubElement(wanted, "feature", enabled="yes" if domain.secure_boot else "no", name="secure-boot")
+    if domain.secure_boot:
+        SubElement(wanted, "feature", enabled="yes", name="enrolled-keys")
+        SubElement(system, "loader", secure="yes")
+    SubElement(system, "nvram").text = nvram_path(domain)
+
+
+def add_usb(devices: Element, domain: Domain) -> None:
+    """Add a USB controller for the display's tablet, or disable USB without a display."""
+    none = domain.graphics is Graphics.NONE
+    SubElement(devices, "controller", type="usb", model="none" if none else "qemu-xhci")
+
+
+def add_screen(devices: Element, domain: Domain) -> None:
+    """Add a standard VGA card and a tablet, which every guest supports, or disable video.
+
+    The VNC server has no listening socket. Viewers connect through virDomainOpenGraphicsFD.
+    """
+    none = domain.graphics is Graphics.NONE
+    if not none:
+        SubElement(devices, "input", type="tablet", bus="usb")
+        graphics = SubElement(devices, "graphics", type="vnc")
+        SubElement(graphics, "listen", type="none")
+    video = SubElement(devices, "video")
+    SubElement(video, "model", type="none" if none else "vga")
+
+
+def add_balloon(devices: Element, domain: Domain) -> None:
+    """Add the balloon. With autodeflate, a guest reclaims memory before it kills processes."""
+    balloon = SubElement(devices, "memballoon", model="virtio")
+    if domain.max_memory_mib:
+        balloon.set("autodeflate", "on")
+
+
+def _add_text(parent: Element, tag: str, number: int, **attributes: str) -> Element:
+    element = SubElement(parent, tag, attributes)
+    element.text = str(number)
+    return element
+
+
+def read_sizes(root: Element) -> dict[str, int]:
+    """Return the vCPU and memory values of a definition, keyed by Definition's field names."""
+    vcpus, memory = root.find("vcpu"), root.find("memory")
+    max_vcpus, max_kib = _number(vcpus), _kib(memory)
+    current = None if vcpus is None else vcpus.get("current")
+    return {
+        "vcpus": int(current) if current else max_vcpus,
+        "max_vcpus": max_vcpus,
+        "memory_kib": _kib(root.find("currentMemory")) or max_kib,
+        "max_memory_kib": max_kib,
+    }
+
+
+def _number(element: Element | None) -> int:
+    return 0 if element is None or not element.text else int(element.text)
+
+
+def _kib(element: Element | None) -> int:
+    """Return a size in KiB. libvirt always returns KiB, whereas this module writes MiB."""
+    in_mib = element is not None and element.get("unit") == "MiB"
+    return _number(element) * (1024 if in_mib else 1)

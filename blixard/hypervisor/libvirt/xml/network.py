@@ -1,0 +1,131 @@
+"""Writes and parses the XML of the libvirt network behind ``nat``. No I/O.
+
+Source: https://libvirt.org/formatnetwork.html
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import uuid
+from collections.abc import Mapping
+from typing import NamedTuple
+from xml.etree.ElementTree import (
+    Element,
+    SubElement,
+    fromstring,
+    indent,
+    register_namespace,
+    tostring,
+)
+
+from blixard.hypervisor.networks.table import NetworkTable
+from blixard.model.subnet import guests, hosts_address
+
+NAMESPACE = "https://blixard.dev/xmlns/network/1"
+DOMAIN = "blixard.internal"
+"""The guests' DNS search domain. systemd-resolved does not query DNS for single-label names."""
+_DNSMASQ = "http://libvirt.org/schemas/network/dnsmasq/1.0"
+_HOSTS_FILE = "dhcp-hostsfile="
+_NAMES_FILE = "addn-hosts="
+_MARK = f"{{{NAMESPACE}}}network"
+_UUIDS = uuid.UUID("4f0f3c4e-3a6b-5d0e-9a53-6f1d6f4e2a17")  # a fixed namespace for uuid5
+
+register_namespace("blixard-network", NAMESPACE)
+register_namespace("dnsmasq", _DNSMASQ)
+
+
+class Network(NamedTuple):
+    """The parsed state of a libvirt network. `owner` is None if it has no Blixard mark.
+
+    `hosts_file` holds the DHCP reservations. A network created before version 0.7.0 has no such
+    file, and holds the reservations in its XML (`kept`, by MAC address). `names_file` holds the
+    guests' DNS names; a network created before version 0.9.0 has none.
+    """
+
+    owner: str | None
+    subnet: str
+    hosts_file: str = ""
+    kept: Mapping[str, str] = {}
+    names_file: str = ""
+
+
+def nat_xml(table: NetworkTable, owner: str, hosts_file: str) -> str:
+    """Return the XML of a node's network. `hosts_file` is an absolute path; see `hosts_text`."""
+    host = hosts_address(table.nat_subnet)
+    first, last = guests(table.nat_subnet)
+    root = Element("network")
+    SubElement(root, "name").text = table.nat_name
+    SubElement(root, "uuid").text = str(uuid.uuid5(_UUIDS, f"{owner}/{table.nat_name}"))
+    SubElement(SubElement(root, "metadata"), _MARK, owner=owner)
+    SubElement(root, "forward", mode="nat")
+    SubElement(root, "bridge", name=table.nat_name, stp="off", delay="0")
+    SubElement(root, "mac", address=_hosts_mac(host))
+    prefix = ipaddress.IPv4Network(table.nat_subnet).prefixlen
+    address = SubElement(root, "ip", address=host, prefix=str(prefix))
+    dhcp = SubElement(address, "dhcp")
+    SubElement(dhcp, "range", start=first, end=last)
+    options = SubElement(root, f"{{{_DNSMASQ}}}options")
+    for value in (
+        # Identify guests by MAC, because clones of one disk may all send the same client ID.
+        "dhcp-ignore-clid",
+        _HOSTS_FILE + hosts_file,
+        f"{_NAMES_FILE}{hosts_file}-names",
+        # Avoid libvirt's <domain>: dnsmasq would then tie names to leases, which outlive their VMs,
+        # and would let each guest register any name in the domain.
+        f"local=/{DOMAIN}/",
+        f"dhcp-option=option:domain-name,{DOMAIN}",
+    ):
+        SubElement(options, f"{{{_DNSMASQ}}}option", value=value)
+    indent(root)
+    return tostring(root, encoding="unicode") + "\n"
+
+
+def host_xml(mac: str, address: str) -> str:
+    """Return the XML of one DHCP reservation, for virNetworkUpdate."""
+    return tostring(Element("host", mac=mac, ip=address), encoding="unicode")
+
+
+def hosts_text(hosts: Mapping[str, str]) -> str:
+    """Return the content of dnsmasq's hosts file: the reserved address of each MAC."""
+    return "".join(f"{mac},{address}\n" for mac, address in sorted(hosts.items()))
+
+
+def names_text(names: Mapping[str, str]) -> str:
+    """Return the content of dnsmasq's names file, in /etc/hosts format."""
+    lines = (f"{address} {name}.{DOMAIN} {name}\n" for address, name in sorted(names.items()))
+    return "".join(lines)
+
+
+def read_hosts(text: str) -> dict[str, str]:
+    """Parse the output of `hosts_text` into addresses by MAC."""
+    pairs = (line.partition(",") for line in text.splitlines())
+    return {mac: address for mac, _, address in pairs if address}
+
+
+def read_network(xml: str) -> Network:
+    """Parse a network's XML."""
+    root = fromstring(xml)  # noqa: S314 - trusted XML from libvirtd
+    mark, address = root.find(f"metadata/{_MARK}"), root.find("ip")
+    subnet = ""
+    if address is not None and address.get("address"):
+        size = address.get("prefix") or address.get("netmask")
+        subnet = str(ipaddress.ip_network(f"{address.get('address')}/{size}", strict=False))
+    hosts = root.iterfind("ip/dhcp/host")
+    options = [option.get("value", "") for option in root.iter(f"{{{_DNSMASQ}}}option")]
+    names = [value.removeprefix(_NAMES_FILE) for value in options if value.startswith(_NAMES_FILE)]
+    files = [value.removeprefix(_HOSTS_FILE) for value in options if value.startswith(_HOSTS_FILE)]
+    return Network(
+        owner=None if mark is None else mark.get("owner", ""),
+        subnet=subnet,
+        hosts_file=files[0] if files else "",
+        kept={host.get("mac", ""): host.get("ip", "") for host in hosts},
+        names_file=names[0] if names else "",
+    )
+
+
+def _hosts_mac(address: str) -> str:
+    """Return the gateway's MAC, which is the same on all hosts with the same gateway address.
+
+    A migrated guest's ARP entry for the gateway therefore stays valid.
+    """
+    return "02:62:" + ipaddress.IPv4Address(address).packed.hex(":")

@@ -1,0 +1,86 @@
+"""Writes and parses NICs in domain XML. No I/O.
+
+Source: https://libvirt.org/formatdomain.html#network-interfaces
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from xml.etree.ElementTree import Element, SubElement
+
+import msgspec
+
+from blixard.hypervisor.contract.backend import Domain, Nic
+from blixard.hypervisor.networks.table import NAT_NETWORK, USER_NETWORK, NetworkTable
+from blixard.model.hardware import NicModel
+
+USER, NETWORK, BRIDGE = "user", "network", "bridge"
+
+
+class Card(msgspec.Struct, frozen=True, kw_only=True):
+    """A NIC as a domain definition describes it.
+
+    :param kind: libvirt's interface type. Blixard uses only ``user``, ``network`` and ``bridge``.
+    :param source: the libvirt network or the bridge; empty for ``user``.
+    """
+
+    mac: str
+    kind: str
+    source: str = ""
+
+
+def card(nic: Nic, table: NetworkTable) -> Card:
+    """Resolve a NIC's network to libvirt's interface type and source."""
+    if nic.network == USER_NETWORK:
+        return Card(mac=nic.mac, kind=USER)
+    if nic.network == NAT_NETWORK:
+        return Card(mac=nic.mac, kind=NETWORK, source=table.nat_name)
+    return Card(mac=nic.mac, kind=BRIDGE, source=table.bridges[nic.network])
+
+
+def kept_addresses(nics: Iterable[Nic]) -> dict[str, str]:
+    """Return the DHCP reservations of these NICs, by MAC."""
+    return {nic.mac: nic.address for nic in nics if nic.network == NAT_NETWORK and nic.address}
+
+
+def has_boot_roms(domain: Domain) -> bool:
+    """Return whether the domain's NICs have a boot ROM.
+
+    No guest boots from the network, but a running guest can migrate only with the ROMs that it was
+    started with.
+    """
+    return domain.platform is None or domain.platform.nic_boot_roms
+
+
+def interface(wanted: Card, model: NicModel = NicModel.VIRTIO, *, boot_rom: bool = True) -> Element:
+    """Return the ``<interface>`` element of a NIC."""
+    element = Element("interface", type=wanted.kind)
+    SubElement(element, "mac", address=wanted.mac)
+    if wanted.source:
+        SubElement(element, "source", {wanted.kind: wanted.source})
+    SubElement(element, "model", type=model.value)
+    if not boot_rom:
+        SubElement(element, "rom", enabled="no")
+    return element
+
+
+def interfaces(root: Element) -> dict[str, Element]:
+    """Return a domain's ``<interface>`` elements by MAC, in definition order."""
+    return {_mac(element): element for element in root.iterfind("devices/interface")}
+
+
+def cards(root: Element) -> tuple[Card, ...]:
+    """Return a domain's NICs in definition order."""
+    return tuple(read_card(element) for element in root.iterfind("devices/interface"))
+
+
+def read_card(element: Element) -> Card:
+    """Parse an ``<interface>`` element."""
+    kind, source = element.get("type", ""), element.find("source")
+    named = "" if source is None else source.get(kind, "")
+    return Card(mac=_mac(element), kind=kind, source=named)
+
+
+def _mac(element: Element) -> str:
+    mac = element.find("mac")
+    return "" if mac is None else mac.get("address", "")

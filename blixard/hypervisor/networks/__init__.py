@@ -1,0 +1,1 @@
+"""The networks that guests can use, their addresses, and forwarded ports."""

@@ -1,0 +1,188 @@
+"""Manages the files that let an image transfer resume after a restart. Blocking; raises OSError.
+
+`arriving/SHA256` is the image file, locked by the process that writes it. `SHA256.map` exists only
+after a clean shutdown. The map holds the manifest's digest, followed by a bitmap of the chunks
+that were durable when the map was written.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from blixard.images.blobs.errors import free_bytes
+from blixard.images.blobs.extents import data_extents
+from blixard.images.blobs.layout import Layout, sync_directory
+from blixard.images.formats.bitmap import Bitmap
+from blixard.images.formats.manifest import DIGEST_BYTES, Manifest, digest_bytes
+from blixard.model.errors import BlixardError, Code
+
+KEEP_SECONDS = 7 * 86400.0
+"""How long an abandoned transfer is kept, unless its space is needed."""
+
+RESTING_SECONDS = 600.0
+"""A file not written for this long counts as free space, because `make_room` can delete it."""
+
+_MODE = 0o600
+
+
+def open_locked(layout: Layout, manifest: Manifest) -> int:
+    """Create or reopen an incoming image's file, lock it exclusively and set its length.
+
+    :raises BlixardError: CONFLICT if another transfer is writing the file.
+    """
+    path = layout.arriving / manifest.sha256
+    _take_back(path)
+    while True:
+        fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, _MODE)
+        try:
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if is_at(path, fd):
+                os.ftruncate(fd, manifest.size_bytes)
+                return fd
+        except BlockingIOError:
+            os.close(fd)
+            raise BlixardError(
+                Code.CONFLICT, f"image {manifest.sha256} is arriving already"
+            ) from None
+        except BaseException:
+            os.close(fd)
+            raise
+        os.close(fd)  # published or removed between the open and the lock
+
+
+def _take_back(path: Path) -> None:
+    """Make a file writable again if its process died while publishing it.
+
+    If the file is already linked into the store, it must never change, so `path` is unlinked.
+    """
+    with suppress(FileNotFoundError, BlockingIOError):  # no file, or another transfer has the lock
+        fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
+        try:
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if is_at(path, fd):
+                if os.fstat(fd).st_nlink > 1:
+                    path.unlink()
+                else:
+                    os.fchmod(fd, _MODE)
+        finally:
+            os.close(fd)
+
+
+def is_at(path: Path, fd: int) -> bool:
+    """Return whether `path` still refers to the open file."""
+    try:
+        return os.path.samestat(os.fstat(fd), path.lstat())
+    except FileNotFoundError:
+        return False
+
+
+def recover(layout: Layout, manifest: Manifest, fd: int) -> Bitmap:
+    """Return the chunks already in the file, from the map or else by hashing the data extents."""
+    path = _map_path(layout, manifest.sha256)
+    with suppress(FileNotFoundError, BlixardError):
+        data = path.read_bytes()
+        path.unlink()
+        if data[:DIGEST_BYTES] == digest_bytes(manifest.digest):
+            return Bitmap.decode(data[DIGEST_BYTES:], manifest.count)
+    return _hashed_again(manifest, fd)
+
+
+def _hashed_again(manifest: Manifest, fd: int) -> Bitmap:
+    found, chunk_bytes = Bitmap(manifest.count), manifest.chunk_bytes
+    for start, stop in data_extents(fd, manifest.size_bytes):
+        for index in range(start // chunk_bytes, -(-stop // chunk_bytes)):
+            if index not in found and manifest.matches(
+                index, os.pread(fd, chunk_bytes, index * chunk_bytes)
+            ):
+                found.add(index)
+    return found
+
+
+def keep(layout: Layout, manifest: Manifest, fd: int, done: Bitmap) -> None:
+    """Sync the file and write its map, so that a later transfer can resume without hashing."""
+    os.fdatasync(fd)
+    path, written = _map_path(layout, manifest.sha256), _new_map_path(layout, manifest.sha256)
+    with written.open("wb") as file:
+        file.write(digest_bytes(manifest.digest) + done.encode())
+        file.flush()
+        os.fdatasync(file.fileno())
+    written.replace(path)
+    sync_directory(path.parent)
+
+
+def remove(layout: Layout, sha256: str) -> None:
+    """Remove a file and its map from `arriving/`."""
+    for path in (
+        _map_path(layout, sha256), _new_map_path(layout, sha256), layout.arriving / sha256,
+    ):  # fmt: skip
+        with suppress(FileNotFoundError):
+            path.unlink()
+
+
+def remove_old(layout: Layout, now: float) -> None:
+    """Remove unused files last written at least `KEEP_SECONDS` before ``now`` (Unix seconds)."""
+    for changed_at, path in _files(layout):
+        if now - changed_at >= KEEP_SECONDS:
+            _remove_unused(layout, path)
+
+
+def make_room(layout: Layout, needed_bytes: int) -> None:
+    """Remove unused files, oldest first, until `needed_bytes` are free on the disk."""
+    for _, path in _files(layout):
+        if free_bytes(layout.root) >= needed_bytes:
+            return
+        _remove_unused(layout, path)
+
+
+def measure(layout: Layout, now: float) -> tuple[int, int]:
+    """Return the bytes used by active transfers and by abandoned ones, which are reclaimable."""
+    active_bytes, abandoned_bytes = 0, 0
+    for changed_at, path in _files(layout):
+        with suppress(FileNotFoundError):
+            facts = path.stat()
+            allocated = facts.st_blocks * 512
+            if facts.st_nlink > 1:
+                continue  # already published, so counted as a stored image
+            if now - changed_at < RESTING_SECONDS:
+                active_bytes += allocated
+            else:
+                abandoned_bytes += allocated
+    return active_bytes, abandoned_bytes
+
+
+def _files(layout: Layout) -> list[tuple[float, Path]]:
+    """Return the modification time (Unix seconds) and path of each incoming file, oldest first.
+
+    Files that were published but not unlinked here, because their process died, sort first.
+    """
+    found = []
+    for path in layout.arriving.iterdir():
+        with suppress(FileNotFoundError):  # published meanwhile
+            if not path.suffix:
+                facts = path.stat()
+                found.append((facts.st_mtime if facts.st_nlink == 1 else 0.0, path))
+    return sorted(found)
+
+
+def _remove_unused(layout: Layout, path: Path) -> None:
+    """Remove an incoming file unless a transfer has locked it."""
+    with suppress(FileNotFoundError):  # resumed and published in the meantime
+        fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
+        try:
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            remove(layout, path.name)
+        except BlockingIOError:
+            pass
+        finally:
+            os.close(fd)
+
+
+def _map_path(layout: Layout, sha256: str) -> Path:
+    return layout.arriving / f"{sha256}.map"
+
+
+def _new_map_path(layout: Layout, sha256: str) -> Path:
+    return layout.arriving / f"{sha256}.new"

@@ -1,0 +1,102 @@
+"""Reads and writes the manifest files of an image store. Blocking.
+
+Each file holds the manifest's digest, followed by the compressed manifest. A corrupt file is
+treated as missing, because a manifest can be recomputed from its image. An image may have one
+manifest of each kind.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import secrets
+from collections.abc import Iterable
+from contextlib import suppress
+
+from blixard.images.blobs.layout import Layout, sync_directory
+from blixard.images.blobs.verify import READ_BYTES
+from blixard.images.formats.chunking import Chunker
+from blixard.images.formats.manifest import DIGEST_BYTES, Kind, Manifest, digest_bytes, unpack
+from blixard.model.errors import BlixardError, Code
+
+
+def load(layout: Layout, sha256: str, kinds: Iterable[Kind] = Kind) -> Manifest | None:
+    """Return the image's first intact manifest in the order of `kinds`, or None.
+
+    :raises OSError: on a disk error.
+    """
+    return next(filter(None, (_load(layout, sha256, kind) for kind in kinds)), None)
+
+
+def _load(layout: Layout, sha256: str, kind: Kind) -> Manifest | None:
+    try:
+        data = layout.manifest(sha256, kind).read_bytes()
+        size_bytes = layout.image(sha256).stat().st_size
+    except FileNotFoundError:
+        return None
+    digest = kind.spelled(data[:DIGEST_BYTES])
+    try:
+        manifest = unpack(memoryview(data)[DIGEST_BYTES:], digest, size_bytes)
+    except BlixardError:
+        return None
+    return manifest if manifest.sha256 == sha256 else None
+
+
+def digest_of(layout: Layout, sha256: str) -> str:
+    """Return the digest of an image's manifest, or '' if there is none. SHA-256 is preferred.
+
+    :raises OSError: on a disk error.
+    """
+    for kind in Kind:
+        with suppress(FileNotFoundError), layout.manifest(sha256, kind).open("rb") as file:
+            return kind.spelled(file.read(DIGEST_BYTES))
+    return ""
+
+
+def save(layout: Layout, manifest: Manifest) -> None:
+    """Write a manifest atomically and durably. :raises OSError:"""
+    path = layout.manifest(manifest.sha256, manifest.kind)
+    written = path.with_name(f"{secrets.token_hex(16)}.new")
+    try:
+        with written.open("xb") as file:
+            file.write(digest_bytes(manifest.digest) + manifest.packed)
+            file.flush()
+            os.fdatasync(file.fileno())
+        written.replace(path)
+    except BaseException:
+        written.unlink(missing_ok=True)
+        raise
+    sync_directory(path.parent)
+
+
+def remove(layout: Layout, sha256: str) -> None:
+    """Delete the manifests of an image, if any. :raises OSError:"""
+    for kind in Kind:
+        layout.manifest(sha256, kind).unlink(missing_ok=True)
+
+
+def remove_orphans(layout: Layout) -> None:
+    """Delete temporary files and the manifests of images that do not exist. :raises OSError:"""
+    for path in layout.manifests.iterdir():
+        if path.suffix not in {"", f".{Kind.BLAKE3}"} or not layout.image(path.stem).exists():
+            path.unlink(missing_ok=True)
+
+
+def make(fd: int, sha256: str, kind: Kind) -> Manifest:
+    """Compute the manifest of an open image by reading all of the file.
+
+    :raises BlixardError: FAILED_PRECONDITION if the content no longer matches `sha256`.
+    :raises OSError: on a disk error.
+    """
+    chunker, file_hash = Chunker(kind=kind), hashlib.sha256()
+    view, offset = memoryview(bytearray(READ_BYTES)), 0
+    while count := os.preadv(fd, [view], offset):
+        file_hash.update(view[:count])
+        chunker.feed(view[:count])
+        offset += count
+    if (found := file_hash.hexdigest()) != sha256:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"image {sha256} is damaged: its content has the SHA-256 {found} now",
+        )
+    return chunker.finish(sha256)

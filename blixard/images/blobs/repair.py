@@ -1,0 +1,68 @@
+"""Repairs a damaged image in place, while guests may have the file open. Blocking.
+
+Running guests keep the old inode open, so a replacement file would take effect only at their next
+start. The differing blocks are therefore overwritten from a verified copy. During the repair, a
+guest reads either the same bytes as before or the correct bytes.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from blixard.images.blobs.holes import write_all
+from blixard.images.blobs.layout import IMAGE_MODE
+from blixard.images.blobs.verify import Rehash
+
+BLOCK_BYTES = 1 << 16
+
+
+def mend(path: Path, source: int, sha256: str) -> bool:
+    """Repair a damaged image; return False if the disk fails to write or read back the data.
+
+    :param path: the image, which stays marked as damaged during the repair.
+    :param source: an open file with the correct, verified content.
+    """
+    try:
+        fd = _open(path)
+    except OSError:
+        return False
+    try:
+        size = os.fstat(source).st_size
+        os.ftruncate(fd, size)
+        for offset in range(0, size, BLOCK_BYTES):
+            right = os.pread(source, BLOCK_BYTES, offset)
+            if _read(fd, offset, len(right)) != right:
+                write_all(fd, memoryview(right), offset)
+        os.fsync(fd)
+        work = Rehash(fd)
+        while work.step():
+            pass
+        return work.hexdigest() == sha256
+    except OSError:
+        return False
+    finally:
+        os.fchmod(fd, IMAGE_MODE)
+        os.close(fd)
+
+
+def _open(path: Path) -> int:
+    """Open the read-only image for writing. Without capabilities, that requires a chmod first."""
+    fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    try:
+        os.fchmod(fd, 0o644)
+        try:
+            return os.open(path, os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC)
+        except OSError:
+            os.fchmod(fd, IMAGE_MODE)
+            raise
+    finally:
+        os.close(fd)
+
+
+def _read(fd: int, offset: int, length: int) -> bytes | None:
+    """Read a range of the file; return None on a read error."""
+    try:
+        return os.pread(fd, length, offset)
+    except OSError:
+        return None

@@ -1,0 +1,83 @@
+"""Decides whether an import fits, allowing for the space reserved by other imports. No I/O."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from blixard.images.blobs.errors import no_space
+from blixard.model.errors import BlixardError, Code
+
+
+class Reservation:
+    """The space of one import: ``promised_bytes`` reserved, of which ``written_bytes`` are used."""
+
+    def __init__(self) -> None:
+        self.promised_bytes = 0
+        self.written_bytes = 0
+
+    @property
+    def pending_bytes(self) -> int:
+        """The bytes reserved but not yet written."""
+        return max(0, self.promised_bytes - self.written_bytes)
+
+
+class SpaceLedger:
+    """The reservations of one store.
+
+    :param max_bytes: the limit on the disk usage of all images, or None for no limit.
+    """
+
+    def __init__(self, root: Path, max_bytes: int | None) -> None:
+        self._root = root
+        self._max_bytes = max_bytes
+        self._open: set[Reservation] = set()
+
+    def extend(
+        self,
+        reservation: Reservation,
+        needed_bytes: int,
+        *,
+        wanted_bytes: int = 0,
+        free_bytes: int,
+        used_bytes: int,
+    ) -> None:
+        """Enlarge a reservation. On failure, the reservation is unchanged.
+
+        :param needed_bytes: the minimum increase.
+        :param wanted_bytes: the preferred increase, granted as far as space is available.
+        :param free_bytes: the current free space of the file system.
+        :param used_bytes: the current disk usage of the published images.
+        :raises BlixardError: RESOURCE_EXHAUSTED.
+        """
+        available = free_bytes - self.pending_bytes
+        if needed_bytes > available:
+            raise no_space(self._root, needed_bytes, max(0, available))
+        if self._max_bytes is not None:
+            promised = sum(other.promised_bytes for other in self._open)
+            left = self._max_bytes - used_bytes - promised
+            if needed_bytes > left:
+                raise BlixardError(
+                    Code.RESOURCE_EXHAUSTED,
+                    f"the image store {self._root} may take {self._max_bytes} bytes: "
+                    f"{needed_bytes} bytes needed, {max(0, left)} bytes left",
+                )
+            available = min(available, left)
+        self._open.add(reservation)
+        reservation.promised_bytes += max(needed_bytes, min(wanted_bytes, available))
+
+    def left(self, *, free_bytes: int, used_bytes: int) -> int:
+        """Return the bytes that can still be reserved. The arguments are as for `extend`."""
+        left = free_bytes - self.pending_bytes
+        if self._max_bytes is not None:
+            promised = sum(other.promised_bytes for other in self._open)
+            left = min(left, self._max_bytes - used_bytes - promised)
+        return max(0, left)
+
+    @property
+    def pending_bytes(self) -> int:
+        """The bytes that all active imports have reserved but not yet written."""
+        return sum(reservation.pending_bytes for reservation in self._open)
+
+    def release(self, reservation: Reservation) -> None:
+        """Release a reservation. Idempotent."""
+        self._open.discard(reservation)

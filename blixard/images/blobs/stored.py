@@ -1,0 +1,103 @@
+"""Reads the metadata of a stored image from the image file."""
+
+from __future__ import annotations
+
+import logging
+import os
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from blixard.images.blobs import manifests
+from blixard.images.blobs.layout import Layout
+from blixard.images.formats.detect import HEADER_BYTES, MAX_VIRTUAL_SIZE_BYTES, probe
+from blixard.model.errors import BlixardError, Code
+from blixard.model.image import ImageFormat, SourceFile
+
+_log = logging.getLogger(__name__)
+
+
+class StoredImage(msgspec.Struct, frozen=True, kw_only=True):
+    """One image of the store.
+
+    :param size_bytes: the file's length including holes, all of which the SHA-256 covers.
+    :param allocated_bytes: the disk space that the file uses.
+    :param virtual_size_bytes: the size of the disk that a guest sees.
+    :param manifest_digest: the digest of the image's manifest, or '' if there is none yet.
+    :param source: the file that the image was made from. Only an import's result has this field;
+        the store does not persist it.
+    """
+
+    sha256: str
+    size_bytes: int
+    allocated_bytes: int
+    format: ImageFormat
+    virtual_size_bytes: int
+    manifest_digest: str = ""
+    source: SourceFile | None = None
+
+
+def describe(
+    fd: int,
+    sha256: str,
+    *,
+    declared_format: str = "",
+    max_virtual_size_bytes: int = MAX_VIRTUAL_SIZE_BYTES,
+) -> StoredImage:
+    """Validate an open image file with the given hash, and return its metadata.
+
+    :raises BlixardError: INVALID_ARGUMENT as `probe` does.
+    :raises OSError: when the file cannot be read.
+    """
+    facts = os.fstat(fd)
+    format_facts = probe(
+        os.pread(fd, HEADER_BYTES, 0),
+        facts.st_size,
+        declared=declared_format,
+        max_virtual_size_bytes=max_virtual_size_bytes,
+    )
+    return StoredImage(
+        sha256=sha256,
+        size_bytes=facts.st_size,
+        allocated_bytes=facts.st_blocks * 512,
+        format=format_facts.format,
+        virtual_size_bytes=format_facts.virtual_size_bytes,
+    )
+
+
+def read_all(layout: Layout) -> tuple[StoredImage, ...]:
+    """Return all images, ordered by hash. An image with a bad header is logged and omitted.
+
+    Blocking; raises OSError.
+    """
+    images = []
+    for path in layout.find_images():
+        try:
+            image = read(layout, path)
+        except BlixardError as error:
+            _log.error("image left out of the list: %s", error)
+            continue
+        if image is not None:
+            images.append(image)
+    return tuple(images)
+
+
+def read(layout: Layout, path: Path) -> StoredImage | None:
+    """Return the metadata of the image at `path`, or None if absent. Blocking; raises OSError.
+
+    :raises BlixardError: INTERNAL if the image's header is damaged.
+    """
+    try:
+        fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
+    except FileNotFoundError:
+        return None
+    try:
+        image = describe(fd, path.name)
+        return replace(image, manifest_digest=manifests.digest_of(layout, path.name))
+    except BlixardError as error:
+        # The image was valid when it was stored, so the disk is at fault and not the caller.
+        message = f"the stored image {path} is damaged: {error.message}"
+        raise BlixardError(Code.INTERNAL, message) from error
+    finally:
+        os.close(fd)

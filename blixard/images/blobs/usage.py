@@ -1,0 +1,82 @@
+"""Measures the disk usage of an image store and reserves space for imports."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from pathlib import Path
+
+from blixard.aiokit.blocking import in_thread
+from blixard.images.blobs import incoming_files
+from blixard.images.blobs.errors import free_bytes, storage_errors
+from blixard.images.blobs.layout import Layout
+from blixard.images.blobs.space import Reservation, SpaceLedger
+
+
+class Room:
+    """The space accounting of one store.
+
+    :param max_bytes: the limit on the disk usage of all images, or None for no limit.
+    """
+
+    def __init__(self, layout: Layout, max_bytes: int | None) -> None:
+        self.root = layout.root
+        self._layout = layout
+        self._ledger = SpaceLedger(layout.root, max_bytes)
+        self._counts_usage = max_bytes is not None
+        self._reserving = asyncio.Lock()
+
+    async def reserve(
+        self, reservation: Reservation, needed_bytes: int, *, wanted_bytes: int = 0
+    ) -> None:
+        """Reserve space for an upload; see `SpaceLedger.extend`.
+
+        :raises BlixardError: RESOURCE_EXHAUSTED.
+        """
+        async with self._reserving:
+            free, used = await self._look(self._counts_usage)
+            self._ledger.extend(
+                reservation,
+                needed_bytes,
+                wanted_bytes=wanted_bytes,
+                free_bytes=free,
+                used_bytes=used,
+            )
+            with storage_errors(self.root, "make room"):
+                await in_thread(
+                    lambda: incoming_files.make_room(self._layout, self._ledger.pending_bytes)
+                )
+
+    def release(self, reservation: Reservation) -> None:
+        """Release the space reserved by `reserve`."""
+        self._ledger.release(reservation)
+
+    async def measured(self) -> tuple[int, int]:
+        """Return the bytes that images use and the bytes still available to images.
+
+        :raises BlixardError: INTERNAL if the file system cannot be queried.
+        """
+        free, used = await self._look(True)
+        return used, self._ledger.left(free_bytes=free, used_bytes=used)
+
+    async def _look(self, usage: bool) -> tuple[int, int]:
+        """Return the free bytes and the bytes used by images. The latter is 0 unless `usage`.
+
+        Active transfers count as used. Abandoned transfers count as free.
+        """
+
+        def measure() -> tuple[int, int]:
+            images = self._layout.find_images() if usage else ()
+            active_bytes, abandoned_bytes = incoming_files.measure(self._layout, time.time())
+            used = active_bytes + sum(map(_allocated, images)) if usage else 0
+            return free_bytes(self.root) + abandoned_bytes, used
+
+        with storage_errors(self.root, "measure free space"):
+            return await in_thread(measure)
+
+
+def _allocated(path: Path) -> int:
+    try:
+        return path.stat().st_blocks * 512
+    except FileNotFoundError:  # deleted since it was found
+        return 0

@@ -1,0 +1,97 @@
+"""Verifies a stored image by reading it from the disk and hashing it, one slice at a time."""
+
+from __future__ import annotations
+
+import errno
+import hashlib
+import os
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from pathlib import Path
+
+from blixard.aiokit.blocking import in_thread
+from blixard.images.blobs.layout import Layout, set_mark
+
+Progress = Callable[[int, int | None], None]
+"""Called on the event loop with the bytes done and the total bytes, or None if unknown."""
+
+READ_BYTES = 1 << 20
+SLICE_BYTES = 32 * READ_BYTES
+"""The bytes per `Rehash.step`, few enough for prompt cancellation."""
+
+
+class Rehash:
+    """Hashes an open file. Blocking. The descriptor remains owned by the caller."""
+
+    def __init__(self, fd: int) -> None:
+        self._fd = fd
+        self._sha256 = hashlib.sha256()
+        self._buffer = bytearray(READ_BYTES)
+        self.size = os.fstat(fd).st_size
+        self.done_bytes = 0
+
+    def step(self, slice_bytes: int = SLICE_BYTES) -> bool:
+        """Hash up to ``slice_bytes`` more; return False at the end of the file. :raises OSError:"""
+        # Drop cached pages first, because an intact cached copy would hide corruption on the disk.
+        os.posix_fadvise(self._fd, self.done_bytes, slice_bytes, os.POSIX_FADV_DONTNEED)
+        view = memoryview(self._buffer)
+        stop = self.done_bytes + slice_bytes
+        while self.done_bytes < stop:
+            count = os.preadv(self._fd, [view], self.done_bytes)
+            if not count:
+                return False
+            self._sha256.update(view[:count])
+            self.done_bytes += count
+        return True
+
+    def hexdigest(self) -> str:
+        """Return the SHA-256 of the bytes read so far, as 64 lowercase hex digits."""
+        return self._sha256.hexdigest()
+
+
+Step = Callable[[Rehash], Awaitable[bool]]
+"""Hashes the next slice of a file; returns False at the end of the file."""
+
+
+async def at_once(work: Rehash) -> bool:
+    """Hash the next slice without a rate limit."""
+    return await in_thread(work.step)
+
+
+async def rehashed(fd: int, sha256: str, progress: Progress | None, step: Step) -> str:
+    """Verify an open file against `sha256`; return the problem, or ''. :raises OSError:"""
+    work = Rehash(fd)
+    try:
+        while await step(work):
+            if progress is not None:
+                progress(work.done_bytes, work.size)
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
+        return f"the disk does not give the bytes after {work.done_bytes}"
+    found = work.hexdigest()
+    return "" if found == sha256 else f"its content has the SHA-256 {found} now"
+
+
+def note(fd: int, path: Path, mark: Path, stamp: Path, problem: str) -> None:
+    """Record a verification's result and time, unless the file at `path` has been replaced."""
+    try:
+        same = os.path.samestat(os.fstat(fd), path.lstat())
+    except FileNotFoundError:
+        return
+    if same:
+        set_mark(mark, bool(problem))
+        stamp.touch(mode=0o600)
+
+
+def last_verified(layout: Layout) -> dict[str, float]:
+    """Return when each image was last verified, or else stored, in Unix seconds. Blocking.
+
+    :raises OSError: if the directory cannot be listed.
+    """
+    found: dict[str, float] = {}
+    for path in layout.find_images():
+        for file in (path, layout.verified_stamp(path.name)):
+            with suppress(FileNotFoundError):  # deleted meanwhile; or never verified
+                found[path.name] = file.stat().st_mtime
+    return found

@@ -1,0 +1,1 @@
+"""Assembles an image that arrives from other nodes, reusing local chunks. Start with `incoming`."""

@@ -1,0 +1,127 @@
+"""Deduplicates an incoming image by copying the chunks that other local images contain."""
+
+from __future__ import annotations
+
+import os
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from blixard.images.blobs import manifests
+from blixard.images.blobs.errors import storage_errors
+from blixard.images.blobs.layout import Layout
+from blixard.images.download.incoming import Arriving
+from blixard.images.formats.manifest import Kind, Manifest, chunk_digest
+
+SAMPLES = 32
+"""Sample size for a stored image whose manifest uses another hash algorithm. This many chunks from
+the start, and as many from across the image, are read to find out whether any chunks match."""
+
+
+def reuse(
+    root: Path, arriving: Arriving, progress: Callable[[], None] = lambda: None
+) -> tuple[str, ...]:
+    """Copy missing chunks from stored images; return the images that share chunks with `arriving`.
+
+    Each chunk is verified. An unreadable or corrupt chunk simply stays missing. Intact chunks of
+    damaged images are used too, so a repair fetches only the damaged chunks. Blocking; call this
+    before fetching any chunks.
+
+    :param root: the directory of the image store.
+    :param progress: called for each chunk that is read or copied; may raise to stop the copying.
+    :return: SHA-256 hashes, ordered by most shared chunks. These images are likely bases for delta
+        patches of the remaining chunks.
+    :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full.
+    """
+    layout, common = Layout(root), Counter[str]()
+    with storage_errors(root, "look for what other images have"):
+        paths, kind = layout.find_images(), arriving.manifest.kind
+        if not paths:
+            return ()
+        chunks = Chunks(arriving.manifest)
+        for path in paths:
+            source = manifests.load(layout, path.name, (kind, *Kind))
+            if source is None:
+                continue
+            with suppress(FileNotFoundError):  # deleted meanwhile
+                fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
+                try:
+                    if source.kind is kind:
+                        found = chunks.found_in(source)
+                    else:
+                        found = _read_for(chunks, source, fd, progress)
+                    for index, source_index in found:
+                        common[path.name] += 1
+                        if arriving.copy(index, fd, source_index * source.chunk_bytes):
+                            progress()
+                finally:
+                    os.close(fd)
+    return tuple(sha256 for sha256, _ in common.most_common())
+
+
+def _read_for(
+    chunks: Chunks, source: Manifest, fd: int, progress: Callable[[], None]
+) -> Iterator[tuple[int, int]]:
+    """Like `Chunks.found_in`, but read and rehash an image whose manifest uses another algorithm.
+
+    The entire image is read only if a sample contains a match.
+    """
+
+    def digests(indexes: Iterable[int]) -> Iterator[tuple[int, bytes]]:
+        for source_index in indexes:
+            progress()
+            try:
+                data = os.pread(fd, source.length(source_index), source_index * source.chunk_bytes)
+            except OSError:  # skip an unreadable chunk
+                continue
+            yield source_index, chunk_digest(data, chunks.kind)
+
+    filled = [
+        source_index for source_index in range(source.count) if not source.is_zero(source_index)
+    ]
+    sample = {*filled[:SAMPLES], *filled[:: max(1, len(filled) // SAMPLES)]}
+    if any(chunks.found_among(digests(sorted(sample)))):
+        yield from chunks.found_among(digests(filled))
+
+
+class Chunks:
+    """An index of an image's non-zero chunks by digest. No I/O.
+
+    The index uses about 100 bytes per chunk, regardless of the images searched.
+    """
+
+    def __init__(self, manifest: Manifest) -> None:
+        self.kind = manifest.kind
+        self._manifest = manifest
+        self._first: dict[int, int] = {}  # digest prefix -> the last chunk with that prefix
+        self._next: dict[int, int] = {}  # chunk -> the previous chunk with the same prefix
+        for index in range(manifest.count):
+            if not manifest.is_zero(index):
+                key = _key(manifest.digest_of(index))
+                if key in self._first:
+                    self._next[index] = self._first[key]
+                self._first[key] = index
+
+    def found_in(self, source: Manifest) -> Iterator[tuple[int, int]]:
+        """Yield ``(index, source_index)`` for each chunk that the image `source` also contains."""
+        return self.found_among(enumerate(map(source.digest_of, range(source.count))))
+
+    def found_among(self, digests: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, int]]:
+        """Like `found_in`, given ``(source_index, digest)`` pairs for some of the source chunks."""
+        repeated = set[int]()
+        for source_index, digest in digests:
+            key = _key(digest)
+            index = self._first.get(key)
+            if index in self._next:  # handle a repeated digest once, to avoid quadratic time
+                if key in repeated:
+                    continue
+                repeated.add(key)
+            while index is not None:
+                if self._manifest.digest_of(index) == digest:
+                    yield index, source_index
+                index = self._next.get(index)
+
+
+def _key(digest: bytes) -> int:
+    return int.from_bytes(digest[:8], "little")

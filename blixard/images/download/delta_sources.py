@@ -1,0 +1,129 @@
+"""Splits images into the parts that delta patches refer to: chunks or decompressed clusters.
+
+Two versions of a compressed image share almost no bytes, but their decompressed clusters do.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple, Protocol
+
+from blixard.images.download.qcow2_clusters import MOST_CLUSTER_BYTES, Clusters, find_clusters
+from blixard.images.formats.manifest import Manifest
+
+_LEAST_PACKED_BYTES = 2048
+"""Patching a smaller compressed cluster costs more time than the saved bytes are worth."""
+
+
+class Contents(Protocol):
+    """An older image that patches refer to, as parts numbered from 0."""
+
+    count: int
+
+    def numbers(self) -> Sequence[int]:
+        """Return the numbers of the parts that contain data."""
+        ...
+
+    def read(self, number: int) -> bytes:
+        """Return the bytes of a part. :raises OSError: on a disk error."""
+        ...
+
+    def is_sound(self, number: int) -> bool:
+        """Return whether a part is known to be unchanged since the image was stored."""
+        ...
+
+
+class Chunks:
+    """The `Contents` of an uncompressed image: each part is a chunk.
+
+    :param fd: remains owned by the caller.
+    """
+
+    def __init__(self, manifest: Manifest, fd: int) -> None:
+        self.count = manifest.count
+        self._manifest = manifest
+        self._fd = fd
+
+    def numbers(self) -> Sequence[int]:
+        """Return the indexes of the chunks that are not all zeros."""
+        return [number for number in range(self.count) if not self._manifest.is_zero(number)]
+
+    def read(self, number: int) -> bytes:
+        """Return the bytes of a chunk."""
+        length = self._manifest.length(number)
+        return os.pread(self._fd, length, number * self._manifest.chunk_bytes)
+
+    def is_sound(self, number: int) -> bool:
+        """Return whether a chunk matches its digest."""
+        try:
+            return self._manifest.matches(number, self.read(number))
+        except OSError:
+            return False
+
+
+class Unpacked:
+    """The `Contents` of a compressed image: each part is a decompressed cluster."""
+
+    def __init__(self, clusters: Clusters) -> None:
+        self.count = len(clusters.offsets)
+        self._clusters = clusters
+
+    def numbers(self) -> Sequence[int]:
+        """Return the numbers of all clusters."""
+        return range(self.count)
+
+    def read(self, number: int) -> bytes:
+        """Return the decompressed content of a cluster."""
+        return self._clusters.read(number)[0]
+
+    def is_sound(self, number: int) -> bool:
+        """Return False, because the qcow2 tables that locate the cluster may be corrupt too."""
+        return False
+
+
+def contents_of(manifest: Manifest, fd: int) -> Contents:
+    """Return a stored image's parts, which are the same on all nodes. :raises OSError:"""
+    clusters = find_clusters(fd, manifest.size_bytes)
+    return Chunks(manifest, fd) if clusters is None else Unpacked(clusters)
+
+
+class Slice(NamedTuple):
+    """A range of a file's bytes, with the cluster content that they were compressed from.
+
+    :param data: the bytes in the file.
+    :param content: compressing this yields `data`, starting at byte ``start`` of the result.
+        None if `data` is not treated as compressed.
+    """
+
+    data: memoryview
+    content: bytes | None = None
+    start: int = 0
+
+
+def slices(clusters: Clusters, offset: int, data: memoryview) -> Iterator[Slice]:
+    """Split `data`, read at `offset` of a compressed image, at the cluster boundaries.
+
+    No slice represents more than `MOST_CLUSTER_BYTES` of content.
+
+    :raises OSError: on a disk error.
+    """
+    done, stop = offset, offset + len(data)
+    for number in clusters.within(offset, stop):
+        begin = clusters.offsets[number]
+        content, length = clusters.read(number)
+        end = min(begin + length, stop)
+        if length < _LEAST_PACKED_BYTES or end <= done:
+            continue
+        if begin > done:
+            yield from _not_packed(data[done - offset : begin - offset])
+            done = begin
+        yield Slice(data[done - offset : end - offset], content, done - begin)
+        done = end
+    if done < stop:
+        yield from _not_packed(data[done - offset :])
+
+
+def _not_packed(data: memoryview) -> Iterator[Slice]:
+    for at in range(0, len(data), MOST_CLUSTER_BYTES):
+        yield Slice(data[at : at + MOST_CLUSTER_BYTES])

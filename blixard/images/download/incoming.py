@@ -1,0 +1,260 @@
+"""Writes an image that is being fetched from other nodes, and tracks the missing chunks.
+
+The next `arrive` resumes an interrupted transfer. After a clean `close`, a map file lists the
+received chunks; the map is written only after their bytes are durable. After a crash there is no
+map, and the file's content is hashed again. So no received data is lost when the process is
+killed, and no data is trusted unchecked after a power loss.
+
+The SHA-256 of the complete file is verified too, unless the manifest is confirmed and this process
+wrote all of the file (decision 66).
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import threading
+from collections.abc import Callable
+from pathlib import Path
+
+from blixard.images.blobs import incoming_files
+from blixard.images.blobs.errors import free_bytes, no_space, storage_errors
+from blixard.images.blobs.extents import next_data
+from blixard.images.blobs.holes import data_runs, write_all
+from blixard.images.blobs.layout import Layout
+from blixard.images.blobs.publish import publish
+from blixard.images.blobs.reflink import clone_range
+from blixard.images.blobs.stored import StoredImage, describe
+from blixard.images.blobs.writeback import Writeback
+from blixard.images.download.prefix import PrefixHash
+from blixard.images.formats.bitmap import Bitmap
+from blixard.images.formats.manifest import Manifest
+from blixard.model.errors import BlixardError, Code, invalid
+
+
+class WrongChunk(Exception):
+    """The received bytes do not match the chunk's digest in the manifest."""
+
+
+class Arriving:
+    """An incoming image whose chunks may arrive in any order. Blocking and thread-safe.
+
+    Created by `arrive`. All-zero chunks are present from the start, as holes. The owner must call
+    `close` or `discard`.
+
+    `reused_bytes` counts the bytes copied from other images on this node. `is_read_soon` returns
+    whether the received data should stay in the page cache.
+
+    :param hashes_whole: False if matching the manifest is sufficient proof of the image's content.
+    """
+
+    def __init__(
+        self, layout: Layout, manifest: Manifest, fd: int, done: Bitmap, *, hashes_whole: bool
+    ) -> None:
+        self.manifest = manifest
+        self.reused_bytes = 0
+        self.is_read_soon: Callable[[], bool] = lambda: True
+        self._layout = layout
+        self._path = layout.arriving / manifest.sha256
+        self._fd = fd
+        self._lock = threading.Lock()
+        self._done = done
+        self._hash = PrefixHash(fd, manifest, self.lacks) if hashes_whole else None
+        self._writeback = Writeback(fd, self._done_with)
+        self._published = False
+        self._clones = True  # until the file system refuses a reflink
+
+    def missing(self) -> Bitmap:
+        """Return the chunks that still have to be fetched."""
+        with self._lock:
+            return Bitmap.full(self.manifest.count) - self._done
+
+    def missing_bytes(self) -> int:
+        """Return the total size of the missing chunks."""
+        return sum(self.manifest.length_of(start, stop) for start, stop in self.missing().runs())
+
+    def has(self, index: int) -> bool:
+        """Return whether a chunk is present, and so may be read and served to other nodes."""
+        return index in self._done
+
+    def lacks(self, chunks: range) -> int:
+        """Return a bit mask of the missing chunks in a range; the lowest bit is the first chunk."""
+        return self._done.part(chunks) ^ (1 << len(chunks)) - 1
+
+    def fileno(self) -> int:
+        """Return the descriptor for reading the present chunks. It is valid until `close`."""
+        return self._fd
+
+    def put(self, first: int, data: bytes | bytearray | memoryview) -> int:
+        """Verify and write consecutive chunks; return the number of new bytes.
+
+        :raises WrongChunk: if any chunk has the wrong digest. No chunk is written then.
+        :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full. The chunks remain missing.
+        """
+        manifest, view = self.manifest, memoryview(data)
+        if (wrong := manifest.first_wrong(first, view)) is not None:
+            raise WrongChunk(f"chunk {wrong} of image {manifest.sha256} has another hash")
+        chunks, new_bytes = range(first, first + -(-len(view) // manifest.chunk_bytes)), len(view)
+        if self._done.part(chunks):
+            new_bytes -= sum(map(manifest.length, filter(self.has, chunks)))
+        if new_bytes:
+            with storage_errors(self._layout.root, "write an image"):
+                _write_sparse(self._fd, view, first * manifest.chunk_bytes)
+            self._add(chunks)
+        return new_bytes
+
+    def copy(self, index: int, source: int, offset: int) -> bool:
+        """Copy a chunk from another local file, using a reflink if the file system supports it.
+
+        Return False if the chunk is already present or the source does not contain it.
+
+        :param source: the descriptor of a file that is never modified.
+        :raises BlixardError: as `put` does.
+        """
+        manifest = self.manifest
+        length = manifest.length(index)
+        if self.has(index):
+            return False
+        try:
+            data = os.pread(source, length, offset)
+        except OSError:  # an unreadable chunk is treated as absent
+            return False
+        if not manifest.matches(index, data):
+            return False
+        with storage_errors(self._layout.root, "write an image"):
+            start = index * manifest.chunk_bytes
+            if self._clones and not clone_range(source, offset, length, self._fd, start):
+                self._clones = False
+                self.check_room()  # without reflinks, reused chunks need disk space too
+            if not self._clones:
+                _write_sparse(self._fd, data, start)
+        self.reused_bytes += length
+        self._add(range(index, index + 1))
+        return True
+
+    def check_room(self) -> None:
+        """Check in advance that the missing chunks fit, since guests may need the remaining space.
+
+        :raises BlixardError: RESOURCE_EXHAUSTED if the chunks do not fit.
+        """
+        needed, free = self.missing_bytes(), free_bytes(self._layout.root)
+        if needed > free:
+            raise no_space(self._layout.root, needed, free)
+
+    def finish(self) -> StoredImage:
+        """Verify the SHA-256 if required, sync and publish the file, and return the image.
+
+        :raises BlixardError: FAILED_PRECONDITION if chunks are missing, or if the disk has
+            corrupted chunks, which become `missing` again; INVALID_ARGUMENT, field ``manifest``,
+            if the manifest belongs to another image; RESOURCE_EXHAUSTED; INTERNAL.
+        """
+        manifest = self.manifest
+        if missing := self.missing().count():
+            raise BlixardError(Code.FAILED_PRECONDITION, f"{missing} chunks are missing")
+        with storage_errors(self._layout.root, "store an image"):
+            if self._hash is not None and self._hash.hexdigest() != manifest.sha256:
+                raise self._contradiction()
+            fcntl.flock(self._fd, fcntl.LOCK_SH)  # so that `ImageStore.hold` does not block
+            image = publish(
+                self._layout, self._path, self._fd, describe(self._fd, manifest.sha256), manifest
+            )
+            self._published = True
+            incoming_files.remove(self._layout, manifest.sha256)
+            fcntl.flock(self._fd, fcntl.LOCK_UN)
+        return image
+
+    def close(self) -> None:
+        """Close the file and keep the received chunks for the next `arrive`."""
+        self._end_threads()
+        try:
+            if not self._published:
+                with storage_errors(self._layout.root, "keep what arrived of an image"):
+                    incoming_files.keep(self._layout, self.manifest, self._fd, self._done)
+        finally:
+            os.close(self._fd)
+
+    def discard(self) -> None:
+        """Close the file and delete the received chunks."""
+        self._end_threads()
+        try:
+            if not self._published:
+                with storage_errors(self._layout.root, "remove what arrived of an image"):
+                    incoming_files.remove(self._layout, self.manifest.sha256)
+        finally:
+            os.close(self._fd)
+
+    def _done_with(self) -> int:
+        if self.is_read_soon():
+            return 0
+        return self.manifest.size_bytes if self._hash is None else self._hash.hashed_bytes
+
+    def _end_threads(self) -> None:
+        self._writeback.close()
+        if self._hash is not None:
+            self._hash.close()
+
+    def _add(self, chunks: range) -> None:
+        with self._lock:
+            self._done.add_all(chunks)
+        self._writeback.wrote(len(chunks) * self.manifest.chunk_bytes)
+        if self._hash is not None:
+            self._hash.added()
+
+    def _contradiction(self) -> BlixardError:
+        """Return the error for a wrong SHA-256, and mark chunks corrupted on disk as missing."""
+        manifest = self.manifest
+        lost = [
+            index
+            for index in range(manifest.count)
+            if not manifest.matches(
+                index, os.pread(self._fd, manifest.length(index), index * manifest.chunk_bytes)
+            )
+        ]
+        if not lost:
+            return invalid("manifest", f"it is not that of an image {manifest.sha256}")
+        with self._lock:
+            for index in lost:
+                self._done.discard(index)
+        assert self._hash is not None
+        self._hash.close()
+        self._hash = PrefixHash(self._fd, manifest, self.lacks)
+        return BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"the disk of {self._layout.root} gives other bytes than were written to it, "
+            f"in {len(lost)} chunks",
+        )
+
+
+def arrive(root: Path, manifest: Manifest, *, is_confirmed: bool = False) -> Arriving:
+    """Start or resume receiving an image.
+
+    After an unclean shutdown, this call takes as long as hashing the data already received.
+
+    :param root: the directory of the image store.
+    :param is_confirmed: see `FetchOrder`.
+    :raises BlixardError: CONFLICT if the image is already being received; RESOURCE_EXHAUSTED;
+        INTERNAL.
+    """
+    layout = Layout(root)
+    with storage_errors(root, "begin to take in an image", needed_bytes=manifest.size_bytes):
+        fd = incoming_files.open_locked(layout, manifest)
+        try:
+            # Data from an earlier run may have changed on disk, even where holes are expected.
+            is_empty = next_data(fd, 0, manifest.size_bytes) == manifest.size_bytes
+            done = incoming_files.recover(layout, manifest, fd)
+            hashes_whole = not (is_confirmed and is_empty and not done)
+            for index in manifest.zeros():
+                done.add(index)
+            missing = manifest.count - done.count()
+            incoming_files.make_room(layout, missing * manifest.chunk_bytes)
+            return Arriving(layout, manifest, fd, done, hashes_whole=hashes_whole)
+        except BaseException:
+            os.close(fd)
+            raise
+
+
+def _write_sparse(fd: int, data: bytes | memoryview, offset: int) -> None:
+    """Write chunks at `offset`, skipping zero blocks, which are already holes in the file."""
+    view = memoryview(data)
+    for start, stop in data_runs(view):
+        write_all(fd, view[start:stop], offset + start)

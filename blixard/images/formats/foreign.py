@@ -1,0 +1,95 @@
+"""Validates another hypervisor's disk before qemu-img reads it. Does no I/O of its own.
+
+qemu-img follows file names inside a VMDK, treats a differencing VHD as a complete disk, and reads
+zeros past the end of a truncated file. Each case would silently produce a wrong disk.
+
+Sources: VMware's Virtual Disk Format 5.0, Microsoft's Virtual Hard Disk Image Format
+Specification, and QEMU's ``block/vdi.c``.
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+from collections.abc import Callable
+
+from blixard.images.formats.containers import FLATTEN, Form
+from blixard.model.errors import BlixardError, invalid
+
+Read = Callable[[int, int], bytes]
+"""Reads bytes, given an offset and a count. Returns fewer bytes at the end of the file."""
+
+SECTOR_BYTES = 512
+_DESCRIPTOR_BYTES_MAX = 1 << 20
+
+_VMDK = struct.Struct("<12xQ8xQQ")  # capacity, descriptor offset, descriptor length (in sectors)
+_TABLES_OFFSET, _TABLES_AT_END = slice(56, 64), b"\xff" * 8  # gdOffset, GD_AT_END
+_VDI = struct.Struct("<76xI264xI28xI8xI")  # type, offset of data, block size, blocks allocated
+_VHD = struct.Struct(">8s40xQ4xI")  # cookie, current size, type
+_VHD_FIXED, _VHD_DYNAMIC = 2, 3
+_VDI_WHOLE = (1, 2)  # dynamic, fixed
+
+_MERGE = "have its hypervisor export or clone it to one file, and import that"
+
+
+def is_fixed_vhd(last_sector: bytes, size: int) -> bool:
+    """Return whether a file is a fixed VHD: raw disk content followed by a VHD footer."""
+    if len(last_sector) < SECTOR_BYTES:
+        return False
+    return _VHD.unpack_from(last_sector) == (b"conectix", size - SECTOR_BYTES, _VHD_FIXED)
+
+
+def check_whole(form: Form, read: Read, size: int) -> None:
+    """Check that a file of ``size`` bytes holds a complete disk and needs no other file.
+
+    :raises BlixardError: INVALID_ARGUMENT, field ``source``.
+    """
+    header = read(0, SECTOR_BYTES)
+    if len(header) < SECTOR_BYTES:
+        raise cut_short(form)
+    if form is Form.VMDK:
+        _check_vmdk(header, read, size)
+    elif form is Form.VDI:
+        kind, data_offset, block_bytes, blocks = _VDI.unpack_from(header)
+        if kind not in _VDI_WHOLE:
+            raise _changes(form, _MERGE)
+        if data_offset + blocks * block_bytes > size:
+            raise cut_short(form)
+    elif form is Form.VHD:
+        if _VHD.unpack_from(header)[2] != _VHD_DYNAMIC:
+            raise _changes(form, _MERGE)
+        # Virtual PC before 2004 wrote a footer of 511 bytes.
+        if b"conectix" not in read(size - SECTOR_BYTES, 9) or size == SECTOR_BYTES:
+            raise cut_short(form)
+
+
+def vmdk_capacity(header: bytes) -> int:
+    """Return the size in bytes of the disk in a VMDK that passed `check_whole`."""
+    return int(_VMDK.unpack_from(header)[0]) * SECTOR_BYTES
+
+
+def cut_short(form: Form) -> BlixardError:
+    """Return the error for a truncated file."""
+    return invalid("source", f"the {form.name} file is damaged or cut short: get it again")
+
+
+def _check_vmdk(header: bytes, read: Read, size: int) -> None:
+    capacity, offset, length = (sectors * SECTOR_BYTES for sectors in _VMDK.unpack_from(header))
+    if offset > size:
+        raise cut_short(Form.VMDK)
+    descriptor = read(offset, min(length, _DESCRIPTOR_BYTES_MAX)) if offset else b""
+    # Without a capacity, QEMU opens whatever files the descriptor names.
+    whole = re.search(rb'createType\s*=\s*"(monolithicSparse|streamOptimized)"', descriptor)
+    if not capacity or not whole:
+        raise invalid("source", f"the VMDK is one of several files that make a disk; {FLATTEN}")
+    # A stream written by VMware ends with its tables, followed by an end marker of zeros.
+    if header[_TABLES_OFFSET] == _TABLES_AT_END and any(read(size - SECTOR_BYTES, 16)):
+        raise cut_short(Form.VMDK)
+    if re.search(rb"parentFileNameHint|parentCID\s*=\s*(?!\s|(?i:f{8}))", descriptor):
+        raise _changes(Form.VMDK, FLATTEN)
+
+
+def _changes(form: Form, remedy: str) -> BlixardError:
+    return invalid(
+        "source", f"the {form.name} holds the changes since a snapshot, no whole disk; {remedy}"
+    )

@@ -1,0 +1,215 @@
+"""Defines the image manifest: the chunk digests that let a node verify data from any source.
+
+A chunk is the unit of verification: an aligned range of `chunk_bytes` bytes. The last chunk may be
+shorter. The manifest's own digest is replicated in the image's record, so the node that sends a
+manifest does not have to be trusted either.
+
+There are two kinds of manifest, named after the hash algorithm of their chunks. A manifest's own
+digest uses the same algorithm and identifies the kind.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable, Iterator
+from enum import StrEnum
+from functools import cache, cached_property
+from typing import Protocol
+
+import msgspec
+from blake3 import blake3
+
+from blixard.dataplane.channel.ports import MAX_BODY_BYTES
+from blixard.images.formats.packing import packed, unpacked
+from blixard.model.command import WITNESSES_LEVEL
+from blixard.model.errors import invalid
+
+CHUNK_BYTES = 64 << 10
+DIGEST_BYTES = 32
+
+
+class Kind(StrEnum):
+    """The hash algorithm of a manifest's chunks."""
+
+    SHA256 = "sha256"
+    BLAKE3 = "blake3"
+
+    @classmethod
+    def of(cls, digest: str) -> Kind:
+        """Return the kind of the manifest that has this digest."""
+        return cls.BLAKE3 if digest.startswith(f"{cls.BLAKE3}:") else cls.SHA256
+
+    @classmethod
+    def at_level(cls, level: int) -> Kind:
+        """Return the fastest kind that all nodes support at this cluster feature level."""
+        return cls.BLAKE3 if level >= WITNESSES_LEVEL else cls.SHA256
+
+    def spelled(self, digest: bytes) -> str:
+        """Format a manifest digest for records: hex digits, prefixed by ``blake3:`` for BLAKE3."""
+        return digest.hex() if self is Kind.SHA256 else f"{self}:{digest.hex()}"
+
+
+class Hash(Protocol):
+    """The interface common to hashlib and blake3 hash objects."""
+
+    def update(self, data: memoryview, /) -> object:
+        """Hash more data."""
+
+    def digest(self) -> bytes:
+        """Return the digest of the data so far, `DIGEST_BYTES` long."""
+
+
+HASHES: dict[Kind, Callable[..., Hash]] = {Kind.SHA256: hashlib.sha256, Kind.BLAKE3: blake3}
+
+
+def chunk_digest(data: bytes | bytearray | memoryview, kind: Kind = Kind.SHA256) -> bytes:
+    """Return the digest of a chunk, `DIGEST_BYTES` long."""
+    return HASHES[kind](data).digest()
+
+
+@cache
+def zero_digest(length: int, kind: Kind = Kind.SHA256) -> bytes:
+    """Return the digest of a chunk of ``length`` zeros."""
+    return chunk_digest(bytes(length), kind)
+
+
+def digest_at_level(digest: str, level: int) -> str:
+    """Return a manifest digest if all nodes support its kind at this feature level, otherwise ''.
+
+    A joining host may bring an image store from a cluster with a higher feature level.
+    """
+    return digest if Kind.of(digest) in {Kind.SHA256, Kind.at_level(level)} else ""
+
+
+def digest_bytes(digest: str) -> bytes:
+    """Return the raw bytes of a formatted manifest digest."""
+    return bytes.fromhex(digest.rpartition(":")[2])
+
+
+class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True, omit_defaults=True):
+    """The chunk digests of one image.
+
+    :param sha256: the hash of the complete content, as 64 lowercase hex digits.
+    :param digests: the concatenated digests of all chunks, `DIGEST_BYTES` each. All-zero chunks
+        have ordinary digests.
+    :param kind: omitted from the encoding for SHA-256, because those manifests predate the field.
+    """
+
+    sha256: str
+    size_bytes: int
+    chunk_bytes: int
+    digests: bytes
+    kind: Kind = Kind.SHA256
+
+    @property
+    def count(self) -> int:
+        """The number of chunks."""
+        return len(self.digests) // DIGEST_BYTES
+
+    @cached_property
+    def digest(self) -> str:
+        """The digest of the manifest itself; see `Kind.spelled`."""
+        return self.kind.spelled(chunk_digest(encode(self), self.kind))
+
+    @cached_property
+    def packed(self) -> bytes:
+        """The compressed encoding; see `pack`."""
+        return pack(self)
+
+    def length(self, index: int) -> int:
+        """Return the length of chunk `index` in bytes."""
+        return min(self.chunk_bytes, self.size_bytes - index * self.chunk_bytes)
+
+    def length_of(self, start: int, stop: int) -> int:
+        """Return the total length of the chunks from `start` up to but excluding `stop`."""
+        return min(stop * self.chunk_bytes, self.size_bytes) - start * self.chunk_bytes
+
+    def digest_of(self, index: int) -> bytes:
+        """Return the digest of chunk `index`."""
+        return self.digests[index * DIGEST_BYTES : (index + 1) * DIGEST_BYTES]
+
+    def is_zero(self, index: int) -> bool:
+        """Return whether chunk `index` is all zeros and so need not be transferred."""
+        return self.digest_of(index) == zero_digest(self.length(index), self.kind)
+
+    def zeros(self) -> Iterator[int]:
+        """Yield the indexes of the all-zero chunks, in order."""
+        zero, last = zero_digest(self.chunk_bytes, self.kind), self.count - 1
+        at = 0
+        while (at := self.digests.find(zero, at, last * DIGEST_BYTES)) >= 0:
+            index, off = divmod(at, DIGEST_BYTES)
+            if not off:
+                yield index
+            at = (index + 1) * DIGEST_BYTES
+        if last >= 0 and self.is_zero(last):  # the last chunk may be shorter
+            yield last
+
+    def first_wrong(self, first: int, data: memoryview) -> int | None:
+        """Verify consecutive chunks starting at `first`; return the first bad index, or None."""
+        hashed, step = HASHES[self.kind], self.chunk_bytes
+        starts = range(0, max(1, len(data)), step)
+        found = b"".join([hashed(data[at : at + step]).digest() for at in starts])
+        stop = first + len(starts)
+        is_as_long = first >= 0 and len(data) == self.length_of(first, stop)
+        if is_as_long and found == self.digests[first * DIGEST_BYTES : stop * DIGEST_BYTES]:
+            return None
+        chunks = enumerate(starts, first)
+        return next(index for index, at in chunks if not self.matches(index, data[at : at + step]))
+
+    def matches(self, index: int, data: bytes | bytearray | memoryview) -> bool:
+        """Return whether `data` is chunk `index`. All received data must pass this check."""
+        is_as_long = len(data) == self.length(index)
+        return is_as_long and chunk_digest(data, self.kind) == self.digest_of(index)
+
+
+def encode(manifest: Manifest) -> bytes:
+    """Return the manifest's canonical encoding."""
+    return msgspec.msgpack.encode(manifest)
+
+
+def decode(data: bytes, digest: str) -> Manifest:
+    """Verify and decode a manifest from an untrusted source.
+
+    :param digest: the expected digest of the manifest.
+    :raises BlixardError: INVALID_ARGUMENT, field ``manifest``, if the digest differs or the
+        manifest is malformed.
+    """
+    kind = Kind.of(digest)
+    if (actual := kind.spelled(chunk_digest(data, kind))) != digest:
+        raise invalid("manifest", f"its digest is {actual}, not {digest}")
+    try:
+        manifest = msgspec.msgpack.decode(data, type=Manifest)
+    except msgspec.MsgspecError as error:
+        raise invalid("manifest", f"it does not parse: {error}") from error
+    if manifest.kind is not kind:
+        raise invalid("manifest", f"its digest is by {kind}, its chunks are by {manifest.kind}")
+    chunk, size = manifest.chunk_bytes, manifest.size_bytes
+    if not 4096 <= chunk <= MAX_BODY_BYTES or chunk & (chunk - 1) or size < 0:
+        raise invalid(
+            "manifest",
+            f"{size} bytes in chunks of {chunk}: not a size and a power of two from 4096 to "
+            f"{MAX_BODY_BYTES}",
+        )
+    if len(manifest.digests) != -(-size // chunk) * DIGEST_BYTES:
+        raise invalid("manifest", f"{len(manifest.digests)} bytes of digests for {size} in {chunk}")
+    return manifest
+
+
+def pack(manifest: Manifest) -> bytes:
+    """Encode and compress a manifest. The manifest of a sparse image shrinks considerably."""
+    return packed(encode(manifest))
+
+
+def unpack(data: bytes | memoryview, digest: str, size_bytes: int) -> Manifest:
+    """Verify and decode the output of `pack`, which may come from an untrusted source.
+
+    :param digest: as for `decode`.
+    :param size_bytes: the size of the image, which limits the decompressed size.
+    :raises BlixardError: as `decode` does.
+    """
+    return decode(unpacked(data, most_bytes(size_bytes), "manifest"), digest)
+
+
+def most_bytes(size_bytes: int) -> int:
+    """Return the maximum length of the manifest of an image of this size, compressed or not."""
+    return (size_bytes // 4096 + 1) * DIGEST_BYTES + 1024

@@ -1,0 +1,1 @@
+"""Turns an upload or a local file into a stored image. Start with `upload`."""

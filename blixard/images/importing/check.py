@@ -1,0 +1,83 @@
+"""Checks the tables of a qcow2 image with a sandboxed qemu-img before the image is stored.
+
+`blixard.images.formats.qcow2` validates only the header. The tables are validated by QEMU's own
+parser, before any guest depends on the image, and in a sandbox where exploiting the parser gains
+nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import structlog
+
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.security.sandbox import Limits, Sandbox, fd_path
+
+LIMITS = Limits(wall_seconds=600.0, cpu_seconds=300, memory_bytes=1 << 30, file_bytes=0)
+"""1 GiB of memory is ample for counting the clusters of a 16 TiB file with 64 KiB clusters."""
+
+CONCURRENCY = 2
+_LEAKED = 3  # exit status of `qemu-img check` for leaked clusters, which are harmless
+
+_REWRITE = "write its tables anew: qemu-img convert -O qcow2 SOURCE TARGET.qcow2"
+
+_log = structlog.get_logger(__name__)
+
+
+class Examiner:
+    """Runs `qemu-img check` on images, at most `CONCURRENCY` at a time."""
+
+    def __init__(
+        self, sandbox: Sandbox, *, program: str = "qemu-img", limits: Limits = LIMITS
+    ) -> None:
+        self._sandbox = sandbox
+        self._program = program
+        self._limits = limits
+        self._turns = asyncio.Semaphore(CONCURRENCY)
+
+    async def __call__(self, fd: int) -> None:
+        """Check the tables of a world-readable qcow2 file. No other file is opened.
+
+        :raises BlixardError: INVALID_ARGUMENT, field ``source``, if qemu-img finds errors or
+            exceeds its limits; FAILED_PRECONDITION if qemu-img is not installed.
+        """
+        file = {"driver": "file", "filename": fd_path(fd)}
+        image = json.dumps({"driver": "qcow2", "backing": None, "file": file})
+        arguments = ("check", "-q", f"json:{image}")
+        try:
+            async with self._turns:
+                ended = await self._sandbox.run(
+                    self._program, arguments, fds=(fd,), limits=self._limits
+                )
+        except FileNotFoundError as error:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION, f"{error.args[-1]} is not installed on this host"
+            ) from error
+        except TimeoutError as error:
+            seconds = f"{self._limits.wall_seconds:g} s"
+            raise invalid(
+                "source",
+                f"the tables of the qcow2 image were not read within {seconds}; {_REWRITE}",
+            ) from error
+        if ended.status not in {0, _LEAKED}:
+            output = (ended.output + ended.errors).decode("utf-8", "replace")
+            # Only log the output: QEMU may quote from the untrusted file.
+            _log.warning(
+                "an image is refused by qemu-img", status=ended.status, said=output[-2000:]
+            )
+            raise invalid("source", _refusal(ended.status, self._limits))
+
+
+def _refusal(status: int, limits: Limits) -> str:
+    if status == 2:
+        return (
+            "damaged qcow2 image: qemu-img check finds errors in its tables; "
+            "repair it: qemu-img check -r all SOURCE"
+        )
+    return (
+        "qemu-img cannot read the tables of the qcow2 image within "
+        f"{limits.memory_bytes >> 20} MiB and {limits.cpu_seconds} s of processor time "
+        f"(it ended with status {status}); {_REWRITE}"
+    )

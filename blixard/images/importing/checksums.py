@@ -1,0 +1,64 @@
+"""Defines import options and checksum checks for sources that may need unpacking or conversion."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from blixard.aiokit.blocking import in_thread
+from blixard.images.importing.resume import Kept
+from blixard.model.errors import invalid
+from blixard.model.image import SourceFile
+
+StepProgress = Callable[[str, int, int], None]
+"""Called with the name of the current import step, the bytes done and the total bytes."""
+
+_READ_BYTES = 1 << 20
+_SLICE_BYTES = 32 * _READ_BYTES
+
+
+@dataclass(frozen=True, kw_only=True)
+class Published:
+    """Options for importing a source in any supported distribution format.
+
+    :param sha512: the expected SHA-512 of the source, or ''.
+    :param keep_as: the key under which an interrupted import is saved for resuming, or ''.
+    :param kept: the prefix saved under that key, from which this import resumes.
+    :param etag: the server's version identifier for the source, saved with the prefix.
+    """
+
+    progress: StepProgress = lambda step, done, total: None
+    sha512: str = ""
+    keep_as: str = ""
+    kept: Kept | None = None
+    etag: str = ""
+
+
+def check_hashes(found: SourceFile, sha256: str, sha512: str) -> None:
+    """Raise INVALID_ARGUMENT if a source's hashes differ from the non-empty expected hashes."""
+    if sha256 not in {"", found.sha256}:
+        raise invalid("sha256", f"expected {sha256}, the content has {found.sha256}")
+    if sha512 not in {"", found.sha512}:
+        raise invalid("checksum", f"expected sha512 {sha512}, the content has {found.sha512}")
+
+
+async def hashed(fd: int, *, with_sha512: bool) -> SourceFile:
+    """Return the hashes of an open file without changing its position. :raises OSError:"""
+    hashes = [hashlib.sha256(), *([hashlib.sha512()] if with_sha512 else [])]
+    buffer, offset = memoryview(bytearray(_READ_BYTES)), 0
+
+    def step() -> bool:
+        nonlocal offset
+        stop = offset + _SLICE_BYTES
+        while offset < stop and (count := os.preadv(fd, [buffer], offset)):
+            for file_hash in hashes:
+                file_hash.update(buffer[:count])
+            offset += count
+        return offset >= stop
+
+    while await in_thread(step):
+        pass
+    sha512 = hashes[1].hexdigest() if with_sha512 else ""
+    return SourceFile(sha256=hashes[0].hexdigest(), sha512=sha512)

@@ -1,0 +1,107 @@
+"""Verifies an upload against an image that is already stored, without storing it again."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Awaitable, Callable
+from types import TracebackType
+from typing import TYPE_CHECKING, Self
+
+from blixard.aiokit.blocking import in_thread
+from blixard.images.blobs.verify import Rehash
+from blixard.model.errors import BlixardError, Code, invalid
+
+if TYPE_CHECKING:
+    from blixard.images.blobs.stored import StoredImage
+    from blixard.images.blobs.verify import Progress
+
+
+class Comparison:
+    """Replaces `Upload` when the store already has an image with the expected hash.
+
+    The source is still read completely: the user asked for the source's content, and the given
+    hash may be out of date.
+
+    :param look: returns the stored image with the given hash, or None.
+    :param size: the expected number of bytes, or None if unknown.
+    """
+
+    def __init__(
+        self,
+        sha256: str,
+        look: Callable[[str], Awaitable[StoredImage | None]],
+        *,
+        size: int | None,
+        declared_format: str,
+    ) -> None:
+        self._expected = sha256
+        self._look = look
+        self._size = size
+        self._declared_format = declared_format
+        self._arrived = 0
+        self._sha256 = hashlib.sha256()
+        self._hexdigest = self._sha256.hexdigest
+        self._open = True
+
+    async def write(self, data: bytes) -> None:
+        """Hash the next bytes; see `Upload.write`."""
+        self._check_open()
+        self._arrived += len(data)
+        if self._size is not None and self._arrived > self._size:
+            self._open = False
+            raise invalid(
+                "size", f"{self._size} bytes were announced; {self._arrived} or more arrive"
+            )
+        await in_thread(lambda: self._sha256.update(data))
+
+    async def copy_from(self, fd: int, progress: Progress | None) -> None:
+        """Hash an open file; see `Upload.copy_from`."""
+        self._check_open()
+        work = Rehash(fd)
+        while await in_thread(work.step):
+            if progress is not None:
+                progress(work.done_bytes, work.size)
+        if progress is not None:
+            progress(work.done_bytes, work.size)
+        self._arrived, self._hexdigest = work.done_bytes, work.hexdigest
+
+    async def commit(self) -> StoredImage:
+        """Return the matching stored image. :raises BlixardError: as `Upload.commit` does."""
+        self._check_open()
+        self._open = False
+        if self._size is not None and self._arrived < self._size:
+            raise invalid("size", f"{self._size} bytes were announced, {self._arrived} arrived")
+        if (found := self._hexdigest()) != self._expected:
+            raise invalid("sha256", f"expected {self._expected}, the content has {found}")
+        image = await self._look(self._expected)
+        if image is None:
+            raise BlixardError(
+                Code.UNAVAILABLE,
+                "the same content was here and went while the source was read: import it again",
+            )
+        if self._declared_format not in {"", image.format.value}:
+            raise invalid("format", f"the content is {image.format.value}")
+        return image
+
+    async def abort(self) -> None:
+        """End the comparison. There is no file to remove."""
+        self._open = False
+
+    async def interrupt(self) -> None:
+        """End the comparison. There is no data to keep for resuming."""
+        await self.abort()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        await self.abort()
+
+    def _check_open(self) -> None:
+        if not self._open:
+            raise BlixardError(Code.FAILED_PRECONDITION, "the upload is over")

@@ -1,0 +1,162 @@
+"""Manages the temporary file of an import, which is deleted unless it is published.
+
+A partial file in use has a shared flock(2), which the kernel releases when the process dies. The
+files left by killed imports are therefore exactly those that can be locked exclusively, even if
+another process imports into the same directory. The lock is shared because it is still held after
+publishing, and `ImageStore.hold` on the new image must not block.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import secrets
+from contextlib import suppress
+from pathlib import Path
+
+from blixard.images.blobs.layout import IMAGE_MODE, Layout
+from blixard.images.blobs.publish import publish
+from blixard.images.blobs.stored import StoredImage, describe
+from blixard.images.formats.manifest import Kind
+from blixard.images.importing.resume import Keeping, Kept
+from blixard.images.importing.writer import Importer
+from blixard.model.errors import BlixardError, Code
+
+_SUFFIX = ".partial"
+
+
+class PartialFile:
+    """An unpublished image file and its importer. Blocking; methods raise OSError.
+
+    :param kind: the hash algorithm of the manifest.
+    :param keeping: the location for resume data, or None if the import is not resumable.
+    :param kept: the saved prefix to resume from. If None, any saved prefix is deleted.
+    :raises BlixardError: see `not_kept`.
+    """
+
+    def __init__(
+        self,
+        layout: Layout,
+        *,
+        with_sha512: bool = False,
+        kind: Kind = Kind.SHA256,
+        keeping: Keeping | None = None,
+        kept: Kept | None = None,
+    ) -> None:
+        self._layout = layout
+        self._keeping = keeping
+        if keeping is not None and kept is not None:
+            self.path = _new_path(layout.partial)
+            if (fd := keeping.take(kept, self.path)) is None:
+                raise not_kept()
+            self._fd = fd
+        else:
+            if keeping is not None:
+                keeping.drop()
+            self.path, self._fd = _create_locked(layout.partial)
+        self.importer = Importer(self._fd, with_sha512=with_sha512, kind=kind)
+
+    @property
+    def fd(self) -> int:
+        """The file descriptor, valid until `discard`."""
+        return self._fd
+
+    @property
+    def allocated_bytes(self) -> int:
+        """The disk space that the file uses so far."""
+        return os.fstat(self._fd).st_blocks * 512
+
+    def describe(
+        self, sha256: str, *, declared_format: str, max_virtual_size_bytes: int
+    ) -> StoredImage:
+        """Validate and describe the written file; see `blixard.images.blobs.stored.describe`."""
+        return describe(
+            self._fd,
+            sha256,
+            declared_format=declared_format,
+            max_virtual_size_bytes=max_virtual_size_bytes,
+        )
+
+    def readable(self) -> int:
+        """Make the file world-readable, so that a sandbox can reopen it; return the descriptor."""
+        os.fchmod(self._fd, IMAGE_MODE)
+        return self._fd
+
+    def lend(self) -> int:
+        """Make the file world-writable, so that a sandbox can reopen it; return the descriptor."""
+        os.fchmod(self._fd, 0o666)  # safe, because no other user can enter the directory
+        return self._fd
+
+    def publish(self, image: StoredImage) -> StoredImage:
+        """Sync the file and add it to the store; see `blixard.images.blobs.publish.publish`."""
+        # Drop the resume link first: a resumed import writes to it, and an image must never change.
+        self.keep_nothing()
+        self._keeping = None
+        return publish(self._layout, self.path, self._fd, image, self.importer.manifest)
+
+    def keep(self, kept: Kept) -> None:
+        """Save the file's prefix so that it survives `discard` and the exit of this process."""
+        if self._keeping is not None:
+            self._keeping.keep(self.path, self._fd, kept)
+
+    def keep_nothing(self) -> None:
+        """Undo `keep`."""
+        if self._keeping is not None:
+            self._keeping.drop(self._fd)
+
+    def discard(self) -> None:
+        """Close the file and remove its temporary name, if that name still exists."""
+        try:
+            self.importer.close()
+            with suppress(FileNotFoundError):  # the file was renamed over a damaged image
+                self.path.unlink()
+        finally:
+            os.close(self._fd)
+
+
+def not_kept() -> BlixardError:
+    """Return the error for an attempt to resume from a prefix that this node does not have."""
+    return BlixardError(
+        Code.FAILED_PRECONDITION,
+        "this node does not have that beginning of the file: send all of it",
+        field="offset_bytes",
+    )
+
+
+def remove_stale(directory: Path) -> None:
+    """Remove the partial files whose process has died. Blocking; raises OSError."""
+    for path in directory.glob("*" + _SUFFIX):
+        with suppress(FileNotFoundError):  # the import has ended in the meantime
+            fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
+            try:
+                if _try_lock(fd):
+                    path.unlink()
+            finally:
+                os.close(fd)
+
+
+def _new_path(directory: Path) -> Path:
+    return directory / f"{secrets.token_hex(16)}{_SUFFIX}"
+
+
+def _create_locked(directory: Path) -> tuple[Path, int]:
+    while True:
+        path = _new_path(directory)
+        fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        try:
+            fcntl.flock(fd, fcntl.LOCK_SH)
+            if os.fstat(fd).st_nlink:
+                return path, fd
+        except BaseException:
+            os.close(fd)
+            path.unlink(missing_ok=True)
+            raise
+        os.close(fd)  # `remove_stale` deleted the file before it was locked
+
+
+def _try_lock(fd: int) -> bool:
+    try:
+        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True

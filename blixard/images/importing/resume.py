@@ -1,0 +1,97 @@
+"""Keeps the data of an interrupted import so that it can be resumed. Blocking; raises OSError.
+
+The partial file gets a hard link in `arriving/`, which outlives the original name. That link
+expires or is evicted like an incomplete transfer from other nodes; see
+`blixard.images.blobs.incoming_files`. A metadata file next to the link records the length and hash
+of the durable prefix.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import hashlib
+import os
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from blixard.images.blobs import incoming_files
+from blixard.images.blobs.layout import Layout, sync_directory
+
+EVERY_BYTES = 256 << 20
+"""The interval between saves: the most data that a daemon crash or host failure can lose."""
+
+
+class Kept(msgspec.Struct, frozen=True, kw_only=True):
+    """Describes the saved prefix of a file.
+
+    :param sha256: the hash of the first `size_bytes` bytes.
+    :param total_bytes: the length of the complete file, if known.
+    :param etag: the server's version identifier for the file, or ''.
+    """
+
+    size_bytes: int
+    sha256: str
+    total_bytes: int | None = None
+    etag: str = ""
+
+
+class Keeping:
+    """The saved resume data of one import.
+
+    :param key: identifies the importing user and the source.
+    """
+
+    def __init__(self, layout: Layout, key: str) -> None:
+        self._layout = layout
+        digest = hashlib.sha256(key.encode(errors="replace")).hexdigest()
+        self._path = layout.arriving / f"import-{digest}"
+        self._note = self._path.with_suffix(".map")
+
+    def look(self) -> Kept | None:
+        """Return the saved prefix, or None if there is nothing to resume."""
+        with suppress(FileNotFoundError, msgspec.MsgspecError):
+            kept = msgspec.json.decode(self._note.read_bytes(), type=Kept)
+            facts = self._path.stat()
+            if facts.st_nlink == 1 and facts.st_size >= kept.size_bytes:
+                return kept
+        return None
+
+    def take(self, kept: Kept, partial: Path) -> int | None:
+        """Link the saved prefix to `partial` and return its descriptor, or None if unavailable."""
+        try:
+            fd = os.open(self._path, os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC)
+        except (FileNotFoundError, PermissionError):
+            return None
+        try:
+            with suppress(BlockingIOError, FileNotFoundError):  # another import took the file first
+                fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                if self.look() == kept and self._is(fd):
+                    partial.hardlink_to(self._path)
+                    fcntl.flock(fd, fcntl.LOCK_SH)
+                    os.ftruncate(fd, kept.size_bytes)
+                    return os.dup(fd)
+            return None
+        finally:
+            os.close(fd)
+
+    def keep(self, partial: Path, fd: int, kept: Kept) -> None:
+        """Durably save the prefix of a partial file, unless another import uses the same key."""
+        os.fchmod(fd, 0o600)
+        os.fdatasync(fd)
+        with suppress(FileExistsError):
+            self._path.hardlink_to(partial)
+        if self._is(fd):
+            written = self._path.with_suffix(".new")
+            written.write_bytes(msgspec.json.encode(kept))  # `look` ignores a torn file
+            written.replace(self._note)
+            sync_directory(self._path.parent)
+
+    def drop(self, fd: int | None = None) -> None:
+        """Delete the saved data. If `fd` is given, do so only if `fd` is the saved file."""
+        if fd is None or self._is(fd):
+            incoming_files.remove(self._layout, self._path.name)
+
+    def _is(self, fd: int) -> bool:
+        return incoming_files.is_at(self._path, fd)

@@ -1,0 +1,82 @@
+"""Runs the sandboxed unpacker to extract a disk from a compressed file or an archive."""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+
+import msgspec
+import structlog
+
+from blixard.images.formats.containers import UNPACK, Form
+from blixard.model.errors import invalid
+from blixard.security.sandbox import Limits, Sandbox
+
+_log = structlog.get_logger(__name__)
+
+
+class Unpacked(msgspec.Struct, frozen=True, kw_only=True):
+    """The result that the unpacker reports.
+
+    :param layers: the compression and archive formats around the disk, outermost first.
+    :param place: the disk's offset and length if it can be read in place from the source, or None
+        if the disk was written to the target.
+    """
+
+    layers: tuple[Form, ...] = ()
+    place: tuple[int, int] | None = None
+    refusal: str = ""
+    errno: int = 0
+
+
+async def unpack(
+    sandbox: Sandbox,
+    source: int,
+    form: Form,
+    target: int,
+    *,
+    declared_raw: bool,
+    limits: Limits,
+    as_tar: bool = False,
+) -> Unpacked:
+    """Extract the disk in `source` into the empty `target`. The source's position shows progress.
+
+    :param as_tar: write all files of a compressed tar or a zip archive instead, as a plain tar.
+    :raises BlixardError: INVALID_ARGUMENT, field ``source``, if the source is damaged or does not
+        contain exactly one disk.
+    :raises OSError: if a file cannot be read or written; EFBIG if the size limit is exceeded.
+    :raises TimeoutError: if the time limit is exceeded.
+    """
+    identity = sandbox.identity
+    job = {
+        "source": source,
+        "form": form,
+        "target": target,
+        "declared_raw": declared_raw,
+        "as_tar": as_tar,
+        "limit": limits.file_bytes,
+        "identity": None if identity is None else (identity.uid, identity.gid),
+    }
+    ended = await Sandbox(None).run(
+        sys.executable,
+        ("-P", "-m", "blixard.images.unpacker", json.dumps(job)),
+        fds=(source, target),
+        limits=limits,
+        environment={"PYTHONPATH": os.pathsep.join(path for path in sys.path if path)},
+    )
+    try:
+        answer = msgspec.json.decode(ended.output, type=Unpacked)
+    except msgspec.MsgspecError:
+        answer = Unpacked()
+    if answer.refusal:
+        raise invalid("source", answer.refusal)
+    if answer.errno:
+        raise OSError(answer.errno, os.strerror(answer.errno))
+    if not answer.layers:
+        stderr = ended.errors.decode("utf-8", "replace")[-2000:]
+        _log.warning("the unpacker gave no answer", status=ended.status, said=stderr)
+        raise ended.as_os_error() or invalid(
+            "source", f"the {form.value} file cannot be read here: {UNPACK}"
+        )
+    return answer

@@ -1,0 +1,329 @@
+"""Imports one image from a stream of bytes."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections.abc import Awaitable, Callable
+from enum import Enum
+from types import TracebackType
+from typing import TYPE_CHECKING, Self
+
+from msgspec.structs import replace
+
+from blixard.aiokit.blocking import in_thread
+from blixard.images.blobs.errors import storage_errors
+from blixard.images.blobs.writeback import start_writeback
+from blixard.images.formats import containers
+from blixard.images.formats.detect import HEADER_BYTES, probe
+from blixard.images.importing import resume as keeping
+from blixard.images.importing.checksums import Published, check_hashes
+from blixard.images.importing.from_file import FileCopy
+from blixard.images.importing.partial import PartialFile, not_kept
+from blixard.images.importing.prepare import Preparer, form_of
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.image import RESUMED_BYTES_MIN, ImageFormat, SourceFile
+
+if TYPE_CHECKING:
+    from blixard.images.blobs.space import Reservation
+    from blixard.images.blobs.stored import StoredImage
+    from blixard.images.blobs.usage import Room
+    from blixard.images.blobs.verify import Progress
+
+GROWTH_BYTES = 64 * 2**20
+"""How much space an upload of unannounced size reserves at a time."""
+
+_log = logging.getLogger(__name__)
+
+Examine = Callable[[int], Awaitable[None]]
+"""Checks an image, given its descriptor; raises BlixardError to reject the image."""
+
+
+class _State(Enum):
+    OPEN = "open"
+    COMMITTED = "committed"
+    ABORTED = "aborted"
+
+
+class Upload:
+    """An image upload for a single writer, created by `ImageStore.begin`.
+
+    Use an upload as an async context manager. On exit, uncommitted data is deleted, unless
+    `published` asks to keep it for resuming and the data was not rejected.
+
+    :param published: None if the bytes must be a raw or qcow2 image that is stored unchanged.
+    """
+
+    def __init__(
+        self,
+        room: Room,
+        partial: PartialFile,
+        reservation: Reservation,
+        *,
+        size: int | None,
+        declared_format: str,
+        expected_sha256: str,
+        max_virtual_size_bytes: int,
+        examine: Examine | None,
+        preparer: Preparer,
+        published: Published | None,
+    ) -> None:
+        self._preparer = preparer
+        self._published = published
+        self._room = room
+        self._partial = partial
+        self._reservation = reservation
+        self._size = size
+        self._declared_format = declared_format
+        self._expected_sha256 = expected_sha256
+        self._max_virtual_size_bytes = max_virtual_size_bytes
+        self._examine = examine
+        self._header = b""
+        self._state = _State.OPEN
+        self._is_gone = False
+        self._keeps = published is not None and bool(published.keep_as)
+        self._kept_bytes = 0
+        self._settled: tuple[int, str] | None = None
+
+    async def write(self, data: bytes) -> None:
+        """Append the next bytes. A write that fails or is cancelled ends the upload.
+
+        :raises BlixardError: INVALID_ARGUMENT, with field ``size`` for more bytes than announced,
+            or ``format`` or ``source`` as soon as the header shows that `commit` would fail;
+            RESOURCE_EXHAUSTED if the store is full; FAILED_PRECONDITION if the upload has ended.
+        """
+        self._check_open()
+        try:
+            await self._write(data)
+        except asyncio.CancelledError:
+            await self.interrupt()
+            raise
+        except BaseException:
+            # Abort now instead of leaving that to the caller: a full disk needs the space back.
+            await self.abort()
+            raise
+
+    async def _write(self, data: bytes) -> None:
+        importer = self._partial.importer
+        total = importer.size + len(data)
+        if self._size is not None and total > self._size:
+            raise invalid("size", f"{self._size} bytes were announced; {total} or more arrive")
+        self._probe_early(data)
+        if total > self._reservation.promised_bytes:
+            needed = total - self._reservation.promised_bytes
+            await self._room.reserve(self._reservation, needed, wanted_bytes=GROWTH_BYTES)
+        if len(data) < importer.room:
+            importer.feed(data)  # only a memory copy, which is cheaper than a thread switch
+        else:
+            with storage_errors(self._room.root, "write an image", needed_bytes=self._size):
+                await in_thread(lambda: importer.feed(data))
+        self._reservation.written_bytes = importer.size
+        if self._keeps and importer.size - self._kept_bytes >= keeping.EVERY_BYTES:
+            with storage_errors(self._room.root, "write an image", needed_bytes=self._size):
+                await in_thread(self._keep)
+
+    async def go_on(self, kept: keeping.Kept, progress: Progress) -> None:
+        """Resume an earlier upload by hashing the prefix that is already in the file.
+
+        :raises BlixardError: see `not_kept`, if the prefix no longer matches `kept`.
+        """
+        importer = self._partial.importer
+        importer.present_bytes = self._kept_bytes = kept.size_bytes
+        self._reservation.promised_bytes += kept.size_bytes
+        self._header = bytes(HEADER_BYTES)  # the earlier upload has checked the header
+        await self.copy_from(self._partial.fd, progress)
+        self._reservation.written_bytes = kept.size_bytes
+        if await in_thread(importer.settle) != (kept.size_bytes, kept.sha256):
+            await self.abort()
+            raise not_kept()
+
+    async def copy_from(self, fd: int, progress: Progress | None) -> None:
+        """Copy an entire open file, which must hold all of the image. Otherwise like `write`.
+
+        :raises BlixardError: FAILED_PRECONDITION, field ``source``, if the file changes meanwhile.
+        """
+        self._check_open()
+        copy = FileCopy(fd, self._partial.importer)
+        with storage_errors(self._room.root, "copy an image"):
+            while not copy.done:
+                allocated = await in_thread(lambda: self._step(copy))
+                self._reservation.written_bytes = allocated
+                if (excess := allocated - self._reservation.promised_bytes) > 0:
+                    # The data takes more space here than on the source's file system.
+                    await self._room.reserve(self._reservation, excess, wanted_bytes=GROWTH_BYTES)
+                if progress is not None:
+                    progress(self._partial.importer.size, copy.size)
+            await in_thread(copy.check_unchanged)
+
+    def lend(self) -> int:
+        """Return the empty file's descriptor, for a sandboxed program to write to."""
+        return self._partial.lend()
+
+    async def account(self) -> None:
+        """Reserve space for the data that the sandboxed program has written so far.
+
+        :raises BlixardError: RESOURCE_EXHAUSTED.
+        """
+        await in_thread(lambda: start_writeback(self._partial.fd))  # shortens the final fsync
+        self._reservation.written_bytes = allocated = self._partial.allocated_bytes
+        if (excess := allocated - self._reservation.promised_bytes) > 0:
+            await self._room.reserve(self._reservation, excess, wanted_bytes=GROWTH_BYTES)
+
+    async def take_written(self, progress: Progress) -> None:
+        """Hash the output of the sandboxed program after the program has exited."""
+
+        def take_back() -> int:
+            fd = self._partial.readable()
+            self._partial.importer.present_bytes = os.fstat(fd).st_size
+            return fd
+
+        with storage_errors(self._room.root, "store an image"):
+            await self.copy_from(await in_thread(take_back), progress)
+
+    async def commit(self) -> StoredImage:
+        """Validate the data and add the image to the store. On failure, delete the data.
+
+        :raises BlixardError: INVALID_ARGUMENT for too few bytes (field ``size``), a wrong hash
+            (``sha256``) or a rejected image (``format``, ``source``); RESOURCE_EXHAUSTED;
+            FAILED_PRECONDITION if the upload has ended; INTERNAL.
+        """
+        self._check_open()
+        try:
+            image = await self._publish()
+            self._state = _State.COMMITTED
+        except asyncio.CancelledError:
+            await self.interrupt()
+            raise
+        finally:
+            await self._end()
+        return image
+
+    async def abort(self) -> None:
+        """Delete the received data. Has no effect after `commit` or another `abort`."""
+        if self._state is _State.OPEN:
+            await self._end()
+
+    async def interrupt(self) -> None:
+        """Like `abort`, but keep the received data if the upload is resumable."""
+        if self._state is _State.OPEN:
+            await self._end(keep=self._keeps)
+
+    async def leave(self) -> None:
+        """End the upload before its first write, leaving an earlier upload's saved data intact."""
+        self._state = _State.ABORTED
+        if not self._is_gone:
+            self._is_gone = True
+            await in_thread(self._partial.discard)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        await self.interrupt()
+
+    def _check_open(self) -> None:
+        if self._state is not _State.OPEN:
+            raise BlixardError(Code.FAILED_PRECONDITION, f"the upload is {self._state.value}")
+
+    def _probe_early(self, data: bytes) -> None:
+        """Validate the header as soon as it is complete, so that a bad upload fails early."""
+        wanted = HEADER_BYTES if self._size is None else min(HEADER_BYTES, self._size)
+        if len(self._header) >= wanted:
+            return
+        self._header += data[: wanted - len(self._header)]
+        if len(self._header) < wanted:
+            return
+        if self._published is not None:
+            declared_raw = self._declared_format == ImageFormat.RAW
+            if (
+                containers.recognise(self._header, declared_raw=declared_raw)
+                not in containers.STORED
+            ):
+                return
+        if self._size is not None:
+            probe(
+                self._header,
+                self._size,
+                declared=self._declared_format,
+                max_virtual_size_bytes=self._max_virtual_size_bytes,
+            )
+
+    def _step(self, copy: FileCopy) -> int:
+        copy.step()
+        return self._partial.allocated_bytes
+
+    async def _publish(self) -> StoredImage:
+        partial = self._partial
+        arrived = partial.importer.size
+        if self._size is not None and arrived < self._size:
+            raise invalid("size", f"{self._size} bytes were announced, {arrived} arrived")
+
+        with storage_errors(self._room.root, "store an image", needed_bytes=arrived):
+            if self._keeps:  # a resumable prefix must end at a block boundary
+                self._settled = await in_thread(partial.importer.settle)
+            sha256 = await in_thread(partial.importer.finish)
+            source = SourceFile(sha256=sha256, sha512=partial.importer.sha512)
+            published, form = self._published, containers.Form.RAW
+            if published is not None:
+                form = await in_thread(lambda: form_of(partial.fd, self._declared_format))
+            check_hashes(source, self._expected_sha256, published.sha512 if published else "")
+            if published is not None and form not in containers.STORED:
+                image, layers = await self._preparer.prepare(
+                    await in_thread(partial.readable),
+                    self._declared_format,
+                    published.progress,
+                    done_with=self._end,
+                )
+                return replace(image, source=replace(source, form=layers))
+            image = await in_thread(
+                lambda: partial.describe(
+                    sha256,
+                    declared_format=self._declared_format,
+                    max_virtual_size_bytes=self._max_virtual_size_bytes,
+                )
+            )
+            if image.format is ImageFormat.QCOW2 and self._examine is not None:
+                await self._examine(await in_thread(partial.readable))
+            image = await in_thread(lambda: partial.publish(image))
+            return replace(image, source=source) if source.sha512 else image
+
+    def _keep(self) -> bool:
+        """Save the received data for resuming; return False if it is too little to be worth it."""
+        assert self._published is not None
+        size, sha256 = self._settled or self._partial.importer.settle()
+        if size < RESUMED_BYTES_MIN:
+            return False
+        etag = self._published.etag
+        kept = keeping.Kept(size_bytes=size, sha256=sha256, total_bytes=self._size, etag=etag)
+        self._partial.keep(kept)
+        self._kept_bytes = size
+        return True
+
+    async def _end(self, *, keep: bool = False) -> None:
+        if self._state is _State.OPEN:
+            self._state = _State.ABORTED
+        self._room.release(self._reservation)
+        if self._is_gone:
+            return
+        self._is_gone = True
+
+        def leave() -> None:
+            is_kept = False
+            try:
+                is_kept = keep and self._keep()
+            except OSError as error:  # do not hide the error that interrupted the upload
+                _log.warning("cannot keep what has arrived of an image: %s", error)
+            try:
+                if not is_kept:
+                    self._partial.keep_nothing()
+            finally:
+                self._partial.discard()
+
+        with storage_errors(self._room.root, "remove a partial image"):
+            await in_thread(leave)

@@ -1,0 +1,1 @@
+"""The control loop that runs backup schedules."""

@@ -1,0 +1,222 @@
+"""Takes the scheduled backups of this node's VMs, a few at a time.
+
+Each attempt is recorded in the replicated state before it begins. After a crash or a migration, the
+VM's node finds the open attempt, checks whether its backup exists, and records the result.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+import structlog
+
+from blixard.aiokit.tasks import spawn
+from blixard.aiokit.watermark import Watch
+from blixard.config.time_zones import zone_or_utc
+from blixard.model.command import Body
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import Outcome
+from blixard.model.schedule import MESSAGE_MAX, BeginRun, EndRun, RunRecord, ScheduleRecord
+from blixard.scheduler.backup.due import Turn, turns_on
+from blixard.scheduler.backup.ownership import scheduled_backup_id
+from blixard.state.backup.schedules import run_of
+from blixard.state.cluster import ClusterState
+
+_log = structlog.get_logger(__name__)
+
+LOOK_SECONDS = 30.0
+"""The maximum interval between passes. No event announces that a clock was set."""
+LEAST_SECONDS = 0.2
+"""The minimum interval between passes. The state may change a thousand times a second."""
+REST = 20
+"""The loop also pauses for this multiple of a pass's duration, which grows with the node's VMs."""
+AGAIN_SECONDS = 2.0
+"""The delay after a proposal that failed."""
+
+
+class Backups(Protocol):
+    """The backup actions of a schedule for one local VM, given by UUID. All raise BlixardError."""
+
+    async def take(self, schedule: ScheduleRecord, uuid: str, backup: str) -> tuple[str, ...]:
+        """Take the backup with that ID and return any warnings."""
+        ...
+
+    async def has(self, schedule: ScheduleRecord, uuid: str, backup: str) -> bool:
+        """Return whether the backup is in the store."""
+        ...
+
+    async def prune(self, name: str, uuid: str) -> None:
+        """Remove the backups that the schedule of that name does not keep."""
+        ...
+
+
+@dataclass(frozen=True, kw_only=True)
+class SchedulePorts:
+    """The dependencies of `ScheduleLoop`. `at_once` limits the number of concurrent backups."""
+
+    node: str
+    state: Callable[[], ClusterState]
+    watch: Watch
+    propose: Callable[[Body], Awaitable[Outcome]]
+    now_ms: Callable[[], int]
+    backups: Backups
+    at_once: int
+
+
+@contextmanager
+def _defects_told() -> Iterator[None]:
+    """Turn an unexpected exception into INTERNAL, as an API call does.
+
+    Bad data in a backup store must not crash the daemon on every attempt.
+    """
+    try:
+        yield
+    except BlixardError:
+        raise
+    except Exception as error:
+        _log.exception("a scheduled backup met a defect")
+        raise BlixardError(Code.INTERNAL, "a defect: the daemon's log says more") from error
+
+
+class ScheduleLoop:
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
+
+    def __init__(
+        self, ports: SchedulePorts, *, on_failure: Callable[[BaseException], None]
+    ) -> None:
+        self._ports = ports
+        self._on_failure = on_failure
+        self._news = asyncio.Event()
+        self._tasks: list[asyncio.Task[None]] = []
+        self._busy: dict[str, asyncio.Task[None]] = {}
+
+    def start(self) -> None:
+        """Start the loop. The consensus engine must have started and the backend must be open."""
+        for work in (self._watch(), self._run()):
+            self._tasks.append(spawn(work, name="schedules", on_failure=self._on_failure))
+
+    async def close(self) -> None:
+        """Cancel the running backups. The daemon's next start retries them."""
+        tasks = {*self._tasks, *self._busy.values()}
+        for task in tasks:
+            task.cancel()
+        if tasks:
+            await asyncio.wait(tasks)
+
+    async def _watch(self) -> None:
+        state = self._ports.state
+        async for _ in self._ports.watch(lambda: (state(),) if state().schedules else ()):
+            if state().schedules:
+                self._news.set()
+
+    async def _run(self) -> None:
+        steady = asyncio.get_running_loop().time
+        while True:
+            self._news.clear()
+            began = steady()
+            until = began + self._look() if self._ports.state().schedules else None
+            await asyncio.sleep(LEAST_SECONDS + min(LOOK_SECONDS, (steady() - began) * REST))
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(until):
+                    await self._news.wait()
+
+    def _look(self) -> float:
+        """Start the backups that are due, and return the seconds until the next pass."""
+        ports, state, now_ms = self._ports, self._ports.state(), self._ports.now_ms()
+        for vm in state.vms_on(ports.node):
+            for run in state.runs.get(vm.uuid, ()):
+                if not run.ended_ms and self._has_place(vm.uuid):
+                    self._begin(vm.uuid, self._conclude(run))
+        seconds = LOOK_SECONDS
+        for turn in turns_on(state, ports.node, now_ms, zone_or_utc):
+            if turn.from_ms > now_ms:
+                seconds = min(seconds, (turn.from_ms - now_ms) / 1000)
+            elif self._has_place(turn.vm.uuid):
+                self._begin(turn.vm.uuid, self._attempt(turn))
+        return seconds
+
+    def _has_place(self, uuid: str) -> bool:
+        return uuid not in self._busy and len(self._busy) < self._ports.at_once
+
+    def _begin(self, uuid: str, work: Coroutine[Any, Any, None]) -> None:
+        def done(_: object) -> None:
+            del self._busy[uuid]
+            self._news.set()
+
+        self._busy[uuid] = spawn(work, name="scheduled backup", on_failure=self._on_failure)
+        self._busy[uuid].add_done_callback(done)
+
+    async def _attempt(self, turn: Turn) -> None:
+        schedule, uuid = turn.schedule, turn.vm.uuid
+        begin = BeginRun(
+            schedule=schedule.name, uuid=uuid, number=turn.number, expect_revision=schedule.revision
+        )
+        if not await self._told(begin):
+            return
+        state = self._ports.state()
+        if (run := run_of(state, schedule.name, uuid)) is None:
+            return
+        # The schedule may have been deleted and created again since the turn was computed.
+        schedule = state.schedules[run.schedule]
+        backup = scheduled_backup_id(state.cluster_id, schedule, run)
+        try:
+            with _defects_told():
+                warnings = await self._ports.backups.take(schedule, uuid, backup)
+        except BlixardError as error:
+            await self._end(run, "", error.message)
+        else:
+            await self._end(run, backup, *warnings, await self._pruned(schedule, uuid))
+
+    async def _conclude(self, run: RunRecord) -> None:
+        """Record the result of an open attempt that no task is running any more."""
+        state = self._ports.state()
+        if (schedule := state.schedules.get(run.schedule)) is None:
+            return
+        backup, exists = scheduled_backup_id(state.cluster_id, schedule, run), False
+        with suppress(BlixardError), _defects_told():  # The next attempt reports the error.
+            exists = await self._ports.backups.has(schedule, run.uuid, backup)
+        if exists:
+            await self._end(run, backup, await self._pruned(schedule, run.uuid))
+        elif run.node == self._ports.node:
+            await self._end(run, "", f"blixardd on {run.node} was stopped or cut off meanwhile")
+        else:
+            await self._end(run, "", f"the VM left {run.node} meanwhile")
+
+    async def _pruned(self, schedule: ScheduleRecord, uuid: str) -> str:
+        """Remove expired backups. Return an error message, or '' on success."""
+        try:
+            with _defects_told():
+                await self._ports.backups.prune(schedule.name, uuid)
+        except BlixardError as error:
+            return f"when older backups were to be removed: {error.message}"
+        return ""
+
+    async def _end(self, run: RunRecord, backup: str, *messages: str) -> None:
+        message = "; ".join(filter(None, messages))[:MESSAGE_MAX]
+        about = {"schedule": run.schedule, "vm": run.uuid, "message": message}
+        if backup:
+            _log.info("a scheduled backup is taken", backup=backup, **about)
+        else:
+            _log.warning("a scheduled backup failed", **about)
+        await self._told(
+            EndRun(
+                schedule=run.schedule,
+                uuid=run.uuid,
+                number=run.number,
+                backup=backup,
+                message=message,
+            )
+        )
+
+    async def _told(self, body: BeginRun | EndRun) -> bool:
+        """Propose a command and return whether it was applied. If not, a later pass recovers."""
+        try:
+            return (await self._ports.propose(body)).code is None
+        except BlixardError as error:
+            _log.info("cannot tell the cluster of a scheduled backup", error=str(error))
+            await asyncio.sleep(AGAIN_SECONDS)
+            return False

@@ -1,0 +1,1 @@
+"""Control loops for membership, failure detection and clock skew."""

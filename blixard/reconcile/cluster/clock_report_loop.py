@@ -1,0 +1,71 @@
+"""Each node records in the state whether its own clock is wrong, so that the scheduler knows.
+
+The node reports this itself because the leader does not ask agents for their time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+import structlog
+
+from blixard.aiokit.tasks import spawn
+from blixard.model.command import INTEGRITY_LEVEL, Body, ReportClock
+from blixard.model.errors import BlixardError
+from blixard.model.record import Outcome
+from blixard.reconcile.cluster.clock_loop import EVERY_SECONDS
+from blixard.reconcile.cluster.clock_skew import Clocks
+from blixard.state.cluster import ClusterState
+
+_log = structlog.get_logger(__name__)
+
+
+def due(state: ClusterState, node: str, clocks: Clocks) -> ReportClock | None:
+    """Return the report to propose, or None if the state is up to date."""
+    member = state.members.get(node)
+    if state.level < INTEGRITY_LEVEL or member is None or node not in state.nodes:
+        return None
+    if not clocks.certain:  # A daemon that has just started has not polled the voters yet.
+        return None
+    wrong = clocks.wrong(member.id)
+    return None if wrong == (node in state.wrong_clocks) else ReportClock(wrong=wrong)
+
+
+class ClockReportLoop:
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
+
+    def __init__(
+        self,
+        node: str,
+        clocks: Clocks,
+        *,
+        state: Callable[[], ClusterState],
+        propose: Callable[[Body], Awaitable[Outcome]],
+        on_failure: Callable[[BaseException], None],
+    ) -> None:
+        self._node = node
+        self._clocks = clocks
+        self._state = state
+        self._propose = propose
+        self._on_failure = on_failure
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        """Start the loop; the consensus engine must have started."""
+        self._task = spawn(self._run(), name="clock report", on_failure=self._on_failure)
+
+    async def close(self) -> None:
+        """Stop the loop."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait({self._task})
+
+    async def _run(self) -> None:
+        while True:
+            await asyncio.sleep(EVERY_SECONDS)
+            if report := due(self._state(), self._node, self._clocks):
+                try:
+                    await self._propose(report)
+                except BlixardError as error:
+                    _log.info("cannot report this host's clock", error=str(error))

@@ -1,0 +1,90 @@
+"""The leader enforces the deadlines of migrations.
+
+The loop runs on every node and works only on the leader. It measures time on its own monotonic
+clock, and a new leader starts from zero: time without a quorum must not count against a migration,
+because no node could report progress then.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+import structlog
+
+from blixard.aiokit.tasks import spawn
+from blixard.model.command import INTEGRITY_LEVEL, ExpireOperation
+from blixard.model.errors import BlixardError
+from blixard.reconcile.drain.loop import PlanPorts
+from blixard.reconcile.migration.deadlines import (
+    Elapsed,
+    Stopwatch,
+    active_migrations,
+    expiry,
+    obstacle,
+    progress_in_queue,
+)
+
+_log = structlog.get_logger(__name__)
+
+CHECK_SECONDS = 1.0
+"""How often deadlines are checked while a migration is active."""
+
+
+class DeadlineLoop:
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
+
+    def __init__(self, ports: PlanPorts, *, on_failure: Callable[[BaseException], None]) -> None:
+        self._ports = ports
+        self._on_failure = on_failure
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        """Start the loop; the consensus engine must have started."""
+        self._task = spawn(self._run(), name="deadlines", on_failure=self._on_failure)
+
+    async def close(self) -> None:
+        """Stop the loop; the next leader takes over."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait({self._task})
+
+    async def _run(self) -> None:
+        ports = self._ports
+        async for _ in ports.watch(lambda: (ports.state().operations,)):
+            term, progress, obstacles = -1, Stopwatch(), Stopwatch()
+            while active_migrations(ports.state()):
+                standing = ports.membership.standing()
+                if standing.term != term or not standing.leads:
+                    term, progress, obstacles = standing.term, Stopwatch(), Stopwatch()
+                if standing.leads and ports.state().level >= INTEGRITY_LEVEL:
+                    for command in self._due(progress, obstacles):
+                        await self._propose(command)
+                await asyncio.sleep(CHECK_SECONDS)
+
+    def _due(self, progress: Stopwatch, obstacles: Stopwatch) -> list[ExpireOperation]:
+        ports, now = self._ports, asyncio.get_running_loop().time()
+        state = ports.state()
+        active = active_migrations(state)
+        for stopwatch in (progress, obstacles):
+            stopwatch.keep_only({migration.id for migration in active})
+        due = []
+        for migration in active:
+            mark = progress_in_queue(migration, active, cluster_limit=bool(ports.caps.cluster))
+            elapsed = Elapsed(
+                progress=progress.unchanged_for(migration.id, mark, now),
+                obstacle=obstacles.unchanged_for(migration.id, obstacle(state, migration), now),
+            )
+            if command := expiry(state, migration, elapsed, ports.stop_timeout_seconds):
+                due.append(command)
+        return due
+
+    async def _propose(self, command: ExpireOperation) -> None:
+        """Propose the expiry. A failed proposal is due again at the next check."""
+        try:
+            outcome = await self._ports.propose(command)
+        except BlixardError as error:
+            _log.info("cannot expire a migration", operation=command.id, error=str(error))
+            return
+        if outcome.code is None:
+            _log.warning("missed a deadline", operation=command.id, why=command.reason)

@@ -1,0 +1,318 @@
+"""Tracks the steps of a batch operation and decides how the next step begins. Pure.
+
+A step that cannot begin now is *blocked*. The obstacle is either transient, such as a pending power
+change of the VM, or possibly permanent, such as a lack of capacity on every node.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import Counter
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import BlixardError
+from blixard.model.operation import (
+    OperationKind,
+    OperationRecord,
+    OperationState,
+    PlannedWay,
+    StepRecord,
+    StepState,
+    Unmovable,
+)
+from blixard.model.record import VmRecord
+from blixard.reconcile.migration.deadlines import active_migrations, why_waiting
+from blixard.scheduler.migration.plan import Move, plan_move
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import why_unknown
+from blixard.state.migration.drain import to_leave
+from blixard.state.placement.cordons import is_on, why_cordoned
+from blixard.state.vm.permits import why_busy
+
+ATTEMPTS = 3
+"""The number of failed migrations of a VM after which its step is given up."""
+
+
+class Caps(NamedTuple):
+    """Limits on concurrent migrations: into or out of one node, and in the cluster. 0:
+    unlimited.
+    """
+
+    node: int = 0
+    cluster: int = 0
+
+
+ANY = Caps()
+
+
+@dataclass(frozen=True, kw_only=True)
+class Now:
+    """The leader's inputs besides the replicated state.
+
+    `age_ms` is the state's current age. `stuck_seconds` is how long no step could begin. `refused`
+    maps a VM's UUID to the reason why its step was recently refused; such a step is not retried for
+    a while. `stop_timeout_seconds` is how long a guest may take to shut down. `stalled_seconds` is
+    how long no step has changed and no migration has made progress.
+    """
+
+    age_ms: int
+    stuck_seconds: float = 0.0
+    caps: Caps = ANY
+    refused: Mapping[str, str] = field(default_factory=dict)
+    stop_timeout_seconds: int = 0
+    stalled_seconds: float = 0.0
+
+
+class Traffic(NamedTuple):
+    """The number of active migrations: in total, by source node and by target node."""
+
+    total: int
+    leaving: Counter[str]
+    coming: Counter[str]
+
+
+def traffic(state: ClusterState) -> Traffic:
+    """Count all active migrations in the cluster, except overdue ones, which send nothing."""
+    moves = [move for move in active_migrations(state) if move.overdue is UNSET]
+    return Traffic(
+        len(moves),
+        Counter(migration.source for migration in moves),
+        Counter(migration.target for migration in moves),
+    )
+
+
+class Blocked(NamedTuple):
+    """Why a step cannot begin now. `passes` is True if the obstacle is transient."""
+
+    reason: str
+    passes: bool = False
+
+
+def followed(state: ClusterState, operation: OperationRecord, step: StepRecord) -> StepRecord:
+    """Return the step, updated from the current state of its VM and its migration."""
+    vm = state.vms.get(step.vm)
+    if step.state is StepState.RUNNING:
+        if step.moves:
+            return _moved(state, operation, step)
+        return _ordered(state, operation, step, vm)
+    if step.state is not StepState.WAITING:
+        return step
+    if vm is None or vm.deleting:
+        return replace(step, state=StepState.DONE, reason="it is deleted")
+    if step.way is PlannedWay.LEAVE:
+        return replace(step, state=StepState.DONE)
+    if _is_there(operation, step, vm):
+        return replace(step, state=StepState.DONE, target=vm.node)
+    if step.way is PlannedWay.START and is_on(vm):
+        return replace(step, state=StepState.DONE, reason="it is on")
+    drained = operation.kind is OperationKind.DRAIN_NODE and step.way is not PlannedWay.OFFLINE
+    if drained and not is_on(vm) and vm.settled:
+        return replace(step, state=StepState.DONE, target="", reason="it is off")
+    return step
+
+
+def _is_there(operation: OperationRecord, step: StepRecord, vm: VmRecord) -> bool:
+    """Return whether the VM has reached the step's destination: for a drain, any other node."""
+    if vm.moving is not UNSET:
+        return False
+    if operation.kind is OperationKind.DRAIN_NODE:
+        return vm.node != operation.source
+    return step.moves and vm.node == step.target
+
+
+def _moved(state: ClusterState, operation: OperationRecord, step: StepRecord) -> StepRecord:
+    """Return the updated step for a migration that is running or has ended."""
+    migration = state.operations.get(step.operation or "")
+    again = replace(step, state=StepState.WAITING)
+    if migration is None:
+        return again
+    if not migration.ended:
+        return step
+    if migration.state is OperationState.COMPLETED:
+        return replace(step, state=StepState.DONE)
+    if migration.state is OperationState.CANCELLED:
+        if operation.cancel is UNSET and migration.cancel is not UNSET:
+            return replace(step, state=StepState.FAILED, reason="its move was cancelled")
+        return again  # Cancelled by a request for the VM, which takes priority.
+    attempts = (step.attempts or 0) + 1
+    tried = replace(again, attempts=attempts, reason=migration.message)
+    return tried if attempts < ATTEMPTS else given_up(state, operation, tried, migration.message)
+
+
+def _ordered(
+    state: ClusterState, operation: OperationRecord, step: StepRecord, vm: VmRecord | None
+) -> StepRecord:
+    """Return the updated step for a VM that was told to stop or start."""
+    if vm is None or vm.deleting:
+        return replace(step, state=StepState.DONE, reason="it is deleted")
+    if not vm.settled:
+        return step
+    if is_on(vm) is (step.way is PlannedWay.START):
+        return replace(step, state=StepState.DONE)
+    why = vm.report.message or f"it is {vm.state.value}"
+    return replace(step, state=StepState.FAILED, reason=why)
+
+
+def why_lost(state: ClusterState, step: StepRecord) -> str:
+    """Return why a running step may never end, or ''.
+
+    Either its migration waits for a node, or the VM's node is unreachable.
+    """
+    migration = state.operations.get(step.operation or "")
+    if migration is not None and (waiting := why_waiting(state, migration)):
+        return waiting
+    vm = state.vms.get(step.vm)
+    return "" if vm is None else why_unknown(state, vm.node)
+
+
+def abandoned(
+    state: ClusterState, operation: OperationRecord, step: StepRecord, reason: str
+) -> StepRecord:
+    """End a step without waiting further. A drain step is done if its VM has left the node."""
+    vm = state.vms.get(step.vm)
+    left = operation.kind is OperationKind.DRAIN_NODE and (
+        vm is None or vm.node != operation.source
+    )
+    return replace(step, state=StepState.DONE if left else StepState.FAILED, reason=reason)
+
+
+def given_up(
+    state: ClusterState, operation: OperationRecord, step: StepRecord, reason: str
+) -> StepRecord:
+    """Return the step for a VM that cannot migrate, according to the plan's `unmovable` setting."""
+    assert operation.plan is not UNSET
+    unmovable = operation.plan.unmovable
+    answers = not why_unknown(state, operation.source)
+    if operation.kind is not OperationKind.DRAIN_NODE or not step.moves or not answers:
+        unmovable = Unmovable.REFUSE
+    if unmovable is Unmovable.REFUSE:
+        return replace(step, state=StepState.FAILED, reason=reason)
+    way = PlannedWay.SHUT_DOWN if unmovable is Unmovable.SHUT_DOWN else PlannedWay.LEAVE
+    return replace(
+        step, way=way, target="", state=StepState.WAITING, operation=UNSET, reason=reason
+    )
+
+
+def stragglers(state: ClusterState, operation: OperationRecord) -> list[StepRecord]:
+    """Return new steps for guests that appeared on the node after its drain was planned.
+
+    An older migration may have brought them, or they were started directly on the host.
+    """
+    assert operation.plan is not UNSET
+    if operation.kind is not OperationKind.DRAIN_NODE:
+        return []
+    open_ones = {
+        step.vm
+        for step in operation.plan.steps
+        if step.state is not StepState.DONE or step.way is PlannedWay.LEAVE
+    }
+    found = [vm for vm in to_leave(state, operation.source) if vm.uuid not in open_ones]
+    new = [StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE) for vm in found]
+    if not state.policies:
+        return new
+    why = "it came after the plan was made, and policies judge each VM's move: drain the node again"
+    return [replace(step, state=StepState.FAILED, reason=why) for step in new]
+
+
+def begun(
+    state: ClusterState,
+    operation: OperationRecord,
+    place: int,
+    now: Now,
+    others: Traffic,
+) -> c.Body | Blocked:
+    """Return the command that begins a step, or the reason why the step is blocked."""
+    assert operation.plan is not UNSET
+    step = operation.plan.steps[place]
+    vm = state.vms[step.vm]
+    if vm.uuid in now.refused:
+        return Blocked(now.refused[vm.uuid])
+    if reason := why_unknown(state, vm.node):  # First: on such a node no obstacle clears.
+        return Blocked(reason)
+    if reason := why_busy(state, vm):
+        return Blocked(reason, passes=True)
+    if step.moves:
+        return _move(state, operation, step, vm, now.caps, others)
+    if step.way is PlannedWay.START and (reason := why_cordoned(state, vm.node)):
+        return Blocked(reason)
+    if not vm.settled:  # A VM that is being stopped right now must not be restarted later.
+        return Blocked(f"VM {vm.name} is {vm.state}", passes=True)
+    return c.AdvancePlan(
+        id=operation.id,
+        state=OperationState.TRANSFERRING,
+        turn=operation.turns,
+        steps={place: replace(step, state=StepState.RUNNING)},
+        message=operation.message,
+        stop_timeout_seconds=now.stop_timeout_seconds,
+    )
+
+
+def _move(
+    state: ClusterState,
+    operation: OperationRecord,
+    step: StepRecord,
+    vm: VmRecord,
+    caps: Caps,
+    others: Traffic,
+) -> c.Body | Blocked:
+    """Plan the migration to the step's target.
+
+    A drain chooses another target if the planned one is no longer suitable, or if a migration to it
+    has failed.
+    """
+    if caps.cluster and others.total >= caps.cluster:
+        return Blocked(f"{others.total} VMs are on their way in the cluster", passes=True)
+    if caps.node and others.leaving[vm.node] >= caps.node:
+        return Blocked(f"VM {vm.name} waits for others that leave {vm.node}", passes=True)
+    coming = others.coming.items()
+    full = frozenset(node for node, count in coming if caps.node and count >= caps.node)
+    barred = frozenset(step.barred or ())
+    request = Move(
+        vm=vm.name,
+        target=step.target,
+        offline=step.way is PlannedWay.RESTART,
+        force=operation.plan is not UNSET and operation.plan.force,
+        part_of=operation.id,
+    )
+    if operation.kind is not OperationKind.DRAIN_NODE:
+        if step.target in full:
+            return Blocked(f"VM {vm.name} waits for its turn on {step.target}", passes=True)
+        return _planned(state, request)
+    failed = _failed_at(state, operation, vm) if step.attempts else frozenset[str]()
+    if step.target and step.target not in full | failed:
+        found = _planned(state, request)
+        if not isinstance(found, Blocked) or found.passes:
+            return found
+    for avoided in dict.fromkeys((full | failed, full)):
+        found = _planned(state, dataclasses.replace(request, target="", barred=barred | avoided))
+        if not isinstance(found, Blocked) or found.passes or not avoided:
+            return found
+    found = _planned(state, dataclasses.replace(request, target="", barred=barred))
+    if isinstance(found, Blocked):
+        return found
+    return Blocked(f"VM {vm.name} waits for its turn on {found.operation.target}", passes=True)
+
+
+def _planned(state: ClusterState, wish: Move) -> c.BeginMigration | Blocked:
+    """Return the command for a migration, or the reason why it is blocked."""
+    try:
+        return plan_move(state, wish)
+    except BlixardError as error:
+        return Blocked(error.message, passes=error.retry_after is not None)
+
+
+def _failed_at(state: ClusterState, operation: OperationRecord, vm: VmRecord) -> frozenset[str]:
+    """Return the targets to which this operation has failed to migrate the VM."""
+    return frozenset(
+        move.target
+        for move in state.operations.values()
+        if move.part_of == operation.id
+        and move.vm == vm.uuid
+        and move.state is OperationState.FAILED
+    )

@@ -1,0 +1,205 @@
+"""Startup of a node's VM reconciliation, including autostart after a host boot.
+
+After each start of the daemon, the loop first waits for a quorum to confirm the state, because a VM
+that this node believes to own may have failed over. Running guests are not touched meanwhile.
+
+If the host has booted, the loop records in a local file which VMs must start. It does so before
+reconciliation can report those VMs as off. It then proposes a start for each, which is valid only
+if the VM has had no other power change since. A crash between two steps therefore neither loses nor
+repeats a start. VMs later in the autostart order are held back. On a cordoned node, the VMs start
+only after the node is uncordoned.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+import structlog
+from msgspec import UNSET
+
+from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.tasks import spawn
+from blixard.hypervisor.host.files import write_private
+from blixard.model.command import PLACEMENT_LEVEL, ChangeVm
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import VmRecord
+from blixard.model.vm import Power
+from blixard.reconcile.host.autostart import Boot, is_ordered, next_turn, noted, still_due, without
+from blixard.reconcile.ports import Ports
+from blixard.state.placement.cordons import why_cordoned
+
+_log = structlog.get_logger(__name__)
+
+RETRY_SECONDS = 1.0
+
+
+class BootLoop:
+    """Runs until all due VMs have been released to start, or until closed.
+
+    :param boot_id: the kernel's boot ID.
+    :param note: the file that records the boot and the VMs that are due.
+    :param begin: starts the reconciliation of the node's VMs.
+    :param ring: wakes the worker of the VM with the given UUID.
+    :param on_failure: called if the loop itself crashes.
+    """
+
+    def __init__(
+        self,
+        ports: Ports,
+        *,
+        boot_id: str,
+        note: Path,
+        begin: Callable[[], None],
+        ring: Callable[[str], None],
+        on_failure: Callable[[BaseException], None],
+    ) -> None:
+        self._ports = ports
+        self._boot_id = boot_id
+        self._note = note
+        self._begin = begin
+        self._ring = ring
+        self._on_failure = on_failure
+        self._since: dict[tuple[str, bool], float] = {}
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        """Start the loop. The consensus engine must have started."""
+        self._task = spawn(self._run(), name="boot", on_failure=self._on_failure)
+
+    async def close(self) -> None:
+        """Stop the loop. The daemon's next start continues from the file."""
+        if self._task is not None:
+            self._task.cancel()
+            await asyncio.wait({self._task})
+
+    async def _run(self) -> None:
+        await self._hear_a_majority()
+        known = await in_thread(self._read)
+        boot = noted(known, self._boot_id, self._vms().values())
+        if boot.due and boot != known:
+            waits = why_cordoned(self._ports.state(), self._ports.node) or "nothing"
+            _log.info("the host has booted: VMs start again", vms=len(boot.due), waits_for=waits)
+        await self._keep(boot, known)
+        changes = await self._changes()
+        boot, wait = await self._go_on(boot)  # Before any worker reports the VMs as off.
+        self._begin()
+        while boot.due:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(wait):
+                    if await anext(changes, None) is None:
+                        return  # The node is stopping.
+            changes = await self._changes()
+            boot, wait = await self._go_on(boot)
+
+    async def _changes(self) -> AsyncIterator[int]:
+        """Subscribe to future changes. Call this before reading the state, so that none is
+        missed.
+        """
+        changes = self._ports.watch()
+        await anext(changes, None)  # Skip the item for the current state.
+        return changes
+
+    async def _hear_a_majority(self) -> None:
+        warned = False
+        while True:
+            try:
+                await self._ports.read_index()
+            except BlixardError as error:
+                if error.code is not Code.UNAVAILABLE:
+                    raise
+                if not warned:
+                    _log.warning("VMs wait until most voters are up", error=str(error))
+                warned = True
+                await asyncio.sleep(RETRY_SECONDS)
+            else:
+                return
+
+    @staticmethod
+    def _now() -> float:
+        return asyncio.get_running_loop().time()
+
+    def _vms(self, due: Iterable[str] = ()) -> dict[str, VmRecord]:
+        """Return this node's VMs, and the VMs in `due` that have left the node since the boot."""
+        state = self._ports.state()
+        gone = {uuid: state.vms[uuid] for uuid in due if uuid in state.vms}
+        return gone | {vm.uuid: vm for vm in state.vms_on(self._ports.node)}
+
+    async def _go_on(self, boot: Boot) -> tuple[Boot, float | None]:
+        """Propose the due starts and release the next VMs in the autostart order.
+
+        Return the remaining work and the maximum number of seconds to wait.
+        """
+        try:
+            left = await self._ordered(still_due(boot, self._vms(boot.due)))
+        except BlixardError as error:
+            _log.warning("cannot start VMs after the boot yet", error=str(error))
+            return boot, RETRY_SECONDS
+        turn = next_turn(left, self._vms(left.due).values(), self._since, self._now())
+        left = without(left, {vm.uuid for vm in turn.vms})
+        await self._keep(left, boot)
+        self._hold(left)
+        return left, 0.0 if turn.vms else turn.wait_seconds
+
+    async def _ordered(self, boot: Boot) -> Boot:
+        """Propose a start for each due VM that has had no power change and is not migrating.
+
+        On a cordoned node, only VMs whose earlier start is still pending are started, because the
+        node's drain waits for them.
+        """
+        while True:
+            vms = self._vms(boot.due).values()
+            new = [vm for vm in vms if vm.uuid in boot.due and not is_ordered(boot, vm)]
+            if not (new := [vm for vm in new if vm.moving is UNSET and not self._has_to_wait(vm)]):
+                return boot
+            boot = without(boot, {vm.uuid for vm in new if await self._is_refused(vm)})
+
+    def _has_to_wait(self, vm: VmRecord) -> bool:
+        """Return whether the VM must wait until the node is uncordoned."""
+        return vm.settled and self._ports.node in self._ports.state().cordons
+
+    def _hold(self, boot: Boot) -> None:
+        """Hold back the VMs that are still due, and wake the workers of the released VMs."""
+        free = self._ports.held - boot.due.keys()
+        self._ports.held.clear()
+        self._ports.held.update(boot.due)
+        for uuid in free:
+            self._ring(uuid)
+
+    async def _is_refused(self, vm: VmRecord) -> bool:
+        """Propose a VM's start and return whether it was refused for good. Conflicts are
+        retried.
+        """
+        body = ChangeVm(
+            uuid=vm.uuid,
+            expect_revision=vm.revision,
+            spec=vm.spec,
+            power=Power.RUNNING,
+            again=True if self._ports.state().level >= PLACEMENT_LEVEL else UNSET,
+        )
+        outcome = await self._ports.propose(body)
+        now = self._ports.state().vms.get(vm.uuid, vm)
+        if outcome.code in {None, Code.CONFLICT} or self._has_to_wait(now):
+            return False
+        _log.warning("a VM cannot start after the boot", vm=vm.name, reason=outcome.message)
+        return True
+
+    async def _keep(self, boot: Boot, known: Boot | None) -> None:
+        if boot == known:
+            return
+        try:
+            await in_thread(lambda: write_private(self._note, msgspec.json.encode(boot)))
+        except OSError as error:  # For example a full disk. The due VMs are still known in memory.
+            _log.error("cannot note which VMs are to start", path=str(self._note), error=str(error))
+
+    def _read(self) -> Boot | None:
+        try:
+            return msgspec.json.decode(self._note.read_bytes(), type=Boot)
+        except FileNotFoundError:
+            return None
+        except (OSError, msgspec.MsgspecError) as error:
+            _log.error("cannot tell which VMs were on", path=str(self._note), error=str(error))
+            return None

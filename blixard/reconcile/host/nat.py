@@ -1,0 +1,64 @@
+"""Computes a node's DNS names and forwarded ports on the `nat` network. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from blixard.hypervisor.networks.forwarding import Route
+from blixard.model.forward import Forward
+from blixard.model.record import VmRecord
+from blixard.model.subnet import is_guests
+from blixard.model.vm import NAT_NETWORK, VmState
+
+_ON = {VmState.RUNNING, VmState.PAUSED, VmState.STOPPING}
+
+
+class Offer(NamedTuple):
+    """The names and port forwards for a node's VMs.
+
+    `names` maps addresses to VM names. `closed` lists the forwards that cannot be opened, as (VM
+    UUID, forward, reason).
+    """
+
+    names: dict[str, str]
+    routes: list[Route]
+    closed: list[tuple[str, Forward, str]]
+
+
+def is_on_nat(vm: VmRecord) -> bool:
+    """Return whether the VM has an interface on the `nat` network."""
+    return any(nic.network == NAT_NETWORK for nic in vm.spec.nics)
+
+
+def offer(vms: Iterable[VmRecord], subnet: str, *, beyond_loopback: bool) -> Offer:
+    """Return the names and forwards for a node's VMs.
+
+    A port is open only while its guest is on, so that nothing accepts connections in its place.
+
+    :param subnet: the node's subnet; '' if the node has not reported it yet.
+    """
+    found = Offer({}, [], [])
+    for vm in vms:
+        for nic in vm.spec.nics:
+            address = nic.address if nic.network == NAT_NETWORK and nic.address else ""
+            here = bool(address and subnet and is_guests(subnet, address))
+            if here:
+                found.names[address] = vm.name
+            for forward in nic.forwards or () if vm.report.state in _ON else ():
+                if not (forward.is_local or beyond_loopback):
+                    why = f"vm.forward_beyond_loopback is false on node {vm.node}"
+                    found.closed.append((vm.uuid, forward, why))
+                elif not here:
+                    found.closed.append((vm.uuid, forward, "its interface has no address yet"))
+                else:
+                    found.routes.append(Route(vm.uuid, forward, address))
+    return found
+
+
+def remarks(closed: Iterable[tuple[str, Forward, str]]) -> dict[str, str]:
+    """Return the status message about each VM's closed ports, by UUID."""
+    found: dict[str, list[str]] = {}
+    for uuid, forward, why in closed:
+        found.setdefault(uuid, []).append(f"{forward.listener} is not forwarded: {why}")
+    return {uuid: "; ".join(sorted(lines)[:3]) for uuid, lines in found.items()}

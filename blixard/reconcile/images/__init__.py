@@ -1,0 +1,1 @@
+"""Fetches and evicts image replicas. `plan` decides, and `loop` acts."""

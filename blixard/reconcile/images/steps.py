@@ -1,0 +1,182 @@
+"""The protocols for adding and removing an image replica on a node, as sequences of steps. Pure.
+
+Each protocol is a generator that yields the next step and is sent the step's result. The tests
+(tests/reconcile) can therefore run the real steps of several nodes in every interleaving.
+
+Two rules protect a needed replica. A node reports a replica only while it holds the file. A node
+drops a replica only under an exclusive claim, which lasts from before the proposal until the file
+is removed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from typing import Any, TypeAlias
+
+from blixard.images.formats.manifest import Kind, digest_at_level
+from blixard.images.ports import FetchOrder
+from blixard.model import command as c
+from blixard.model.base import Value
+from blixard.model.errors import BlixardError, Code
+from blixard.model.transfer import Priority
+from blixard.reconcile.images.plan import (
+    in_one_region,
+    order_of_fetching,
+    others_fetching,
+)
+from blixard.state.cluster import ClusterState
+from blixard.state.images.replicas import names_of, why_kept
+from blixard.state.images.sources import sources
+from blixard.state.images.witnesses import is_confirmed
+
+
+class Look(Value, frozen=True):
+    """Read the state. The result is this node's current state."""
+
+
+class Hold(Value, frozen=True):
+    """Protect the file from removal until the protocol ends.
+
+    The result is the manifest's digest, '' without a manifest, or None if this node has no complete
+    replica.
+    """
+
+    sha256: str
+
+
+class Claim(Value, frozen=True):
+    """Take the file exclusively until the protocol ends. The result is False if it is held."""
+
+    sha256: str
+
+
+class Fetch(Value, frozen=True):
+    """Fetch the file from other nodes. The result is None."""
+
+    order: FetchOrder
+
+
+class Ask(Value, frozen=True):
+    """Ask nodes whether their replica is complete. The result is the names of those that
+    confirm.
+    """
+
+    sha256: str
+    nodes: tuple[str, ...]
+
+
+class Propose(Value, frozen=True):
+    """Propose a command. The result is its outcome."""
+
+    body: c.Body
+
+
+class Remove(Value, frozen=True):
+    """Remove the claimed file. The result is None."""
+
+    sha256: str
+
+
+Step: TypeAlias = Look | Hold | Claim | Fetch | Ask | Propose | Remove
+Steps: TypeAlias = Generator[Step, Any, None]
+
+
+def keep(node: str, sha256: str, priority: Priority = Priority.BOOT) -> Generator[Step, Any, str]:
+    """Hold a replica on this node, fetching it if necessary, and return its manifest's digest.
+
+    A newly imported image needs this too: it may have been evicted concurrently, because other
+    nodes have the same content.
+
+    :raises BlixardError: if the image cannot be fetched.
+    """
+    while (manifest := (yield Hold(sha256))) is None:
+        state: ClusterState = yield Look()
+        yield Fetch(fetch_order(state, node, sha256, priority))
+    return str(manifest)
+
+
+def take_in(node: str, sha256: str, priority: Priority) -> Steps:
+    """Like `keep`, and also record the replica in the cluster."""
+    manifest = yield from keep(node, sha256, priority)
+    yield from _tell(node, sha256, manifest)
+
+
+def tell(node: str, sha256: str) -> Steps:
+    """Record a replica in the cluster, unless it has been removed since it was seen."""
+    if (manifest := (yield Hold(sha256))) is not None:
+        yield from _tell(node, sha256, str(manifest))
+
+
+def _tell(node: str, sha256: str, manifest: str) -> Steps:
+    """Record a held replica in the cluster."""
+    state: ClusterState = yield Look()
+    if node not in sources(names_of(state, sha256)):
+        manifest = digest_at_level(manifest, state.level)
+        _accepted((yield Propose(c.HoldImage(sha256=sha256, node=node, manifest=manifest))))
+
+
+def give_up(node: str, sha256: str) -> Steps:
+    """Remove this node's replica, if the cluster does not need it.
+
+    :raises BlixardError: FAILED_PRECONDITION with the reason why the replica must stay.
+    """
+    if not (yield Claim(sha256)):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"image {sha256} is in use on {node}: a disk is being made on it, or it is being "
+            "imported, fetched or exported",
+        )
+    state: ClusterState = yield Look()
+    others = sources(names_of(state, sha256)) - {node}
+    if reason := why_kept(state, sha256, node, others):  # Checked first, to avoid needless calls.
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="node")
+    confirmed = yield Ask(sha256, tuple(sorted(others)))
+    body = c.DropReplica(sha256=sha256, node=node, confirmed=tuple(sorted(confirmed)))
+    _accepted((yield Propose(body)))
+    yield Remove(sha256)
+
+
+def fetch_order(state: ClusterState, node: str, sha256: str, priority: Priority) -> FetchOrder:
+    """Return the request that makes the transfer process fetch an image to this node.
+
+    :raises BlixardError: NOT_FOUND for an unknown image, and FAILED_PRECONDITION if no other node
+        has a complete replica.
+    """
+    records = names_of(state, sha256)
+    if not records:
+        raise BlixardError(Code.NOT_FOUND, f"there is no image with sha256 {sha256}")
+    holders = order_of_fetching(state, records, node)
+    image = min(records, key=lambda record: record.key)
+    if not holders:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"no other node has a whole copy of image {image.key}: import the same file again as "
+            f"{image.key} (its sha256 is {sha256})",
+        )
+    others = others_fetching(state, records, node)
+    # Different names of one content may have manifests of different kinds. Nodes that got their
+    # replica earlier have the older kind.
+    manifest = min(
+        (str(record.manifest) for record in records if record.manifest),
+        key=lambda digest: (
+            not is_confirmed(records, digest),
+            Kind.of(digest) is not Kind.SHA256,
+            digest,
+        ),
+        default="",
+    )
+    return FetchOrder(
+        sha256=sha256,
+        size_bytes=image.size_bytes,
+        holders=tuple(holders),
+        manifest_digest=manifest,
+        is_confirmed=is_confirmed(records, manifest),
+        others=tuple(others),
+        near=tuple(peer for peer in (*holders, *others) if in_one_region(state, node, peer)),
+        priority=priority,
+    )
+
+
+def _accepted(outcome: Any) -> None:
+    if outcome.code is not None:
+        raise BlixardError(outcome.code, outcome.message, field=outcome.field)

@@ -1,0 +1,1 @@
+"""Drives the two ends of a migration. Start with `loop`, then `source` and `target`."""

@@ -1,0 +1,217 @@
+"""Progress deadlines of migrations, and the status message of a waiting migration. Pure.
+
+The leader fails an overdue migration itself only while the source has not begun to send the guest.
+Afterwards only the source knows where the guest is, so the leader can only tell the source to
+abort. See docs/migration.md, "Deadlines".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Hashable, Mapping
+from typing import NamedTuple
+
+from msgspec import UNSET
+
+from blixard.model.command import ExpireOperation
+from blixard.model.durations import roughly
+from blixard.model.operation import MigrationWay, OperationRecord, OperationState
+from blixard.reconcile.migration.plan import why_cancelled
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import why_unknown
+
+_S = OperationState
+
+PROGRESS_SECONDS: Mapping[OperationState, float] = {
+    _S.PREPARING: 600.0,  # the target may have to verify a large image
+    _S.TRANSFERRING: 120.0,
+    _S.SWITCHING: 60.0,
+    _S.COMPLETING: 60.0,
+}
+"""How long a migration may stay in each state without progress."""
+SCANNED_MIB_PER_SECOND = 8192
+"""QEMU reports no progress while it scans a disk's tables and zeroes the new disk. That takes time
+in proportion to the virtual size, so a live transfer gets a second more for this much of it."""
+OFFLINE_SECONDS = 600.0
+"""The progress deadline for an offline transfer, which ends with a sync of complete disks."""
+SILENT_SECONDS = 10.0
+"""How long a migration waits for a node that is marked unreachable. A new leader needs a few
+seconds to record that it can reach the node.
+"""
+CANCEL_SECONDS = 5.0
+"""How long the source has to confirm a cancel before the leader confirms it."""
+
+
+class Stopwatch:
+    """Measures for how long values have stayed the same, by key."""
+
+    def __init__(self) -> None:
+        self._since: dict[Hashable, tuple[object, float]] = {}
+
+    def unchanged_for(self, key: Hashable, value: object, now: float) -> float:
+        """Return the seconds since the first of the consecutive calls that passed this value."""
+        known = self._since.get(key)
+        if known is None or known[0] != value:
+            known = self._since[key] = value, now
+        return now - known[1]
+
+    def keep_only(self, keys: Collection[Hashable]) -> None:
+        """Forget all other keys."""
+        self._since = {key: known for key, known in self._since.items() if key in keys}
+
+
+class Elapsed(NamedTuple):
+    """Seconds since a migration's last progress, and since `obstacle` last changed for it."""
+
+    progress: float
+    obstacle: float
+
+
+def active_migrations(state: ClusterState) -> list[OperationRecord]:
+    """Return the migrations that have not ended, oldest first."""
+    found = (op for op in state.operations.values() if not op.ended and op.plan is UNSET)
+    return sorted(found, key=lambda op: (op.created_at_ms, op.id))
+
+
+def progress_of(migration: OperationRecord) -> tuple[object, ...]:
+    """Return a value that changes when a migration makes progress.
+
+    While preparing, the target reports image downloads in the message. Later messages only explain
+    a delay, and do not count.
+    """
+    message = migration.message if migration.state is _S.PREPARING else ""
+    done = migration.progress.bytes_done
+    return migration.id, migration.turns, migration.state, done, message
+
+
+def progress_in_queue(
+    migration: OperationRecord, active: Collection[OperationRecord], *, cluster_limit: bool
+) -> tuple[object, ...]:
+    """As `progress_of`, but a queued migration also progresses with the migrations ahead of it.
+
+    :param cluster_limit: whether migrations to other targets can be ahead of it too.
+    """
+    if migration.state is not _S.PREPARING:
+        return progress_of(migration)
+    # Slots are not granted in order of age, so a younger migration can be ahead as well.
+    ahead = (other for other in active if cluster_limit or other.target == migration.target)
+    return tuple(map(progress_of, ahead))
+
+
+def obstacle(state: ClusterState, migration: OperationRecord) -> tuple[str, str]:
+    """Return why a required node is unreachable, and why the migration is cancelled; '' if not."""
+    vm = state.vms.get(migration.vm)
+    return _why_silent(state, migration), "" if vm is None else why_cancelled(migration, vm)
+
+
+def expiry(
+    state: ClusterState, migration: OperationRecord, elapsed: Elapsed, stop_timeout_seconds: int
+) -> ExpireOperation | None:
+    """Return the command that expires a migration, or None if it has missed no deadline.
+
+    :param stop_timeout_seconds: how long a guest may take to shut down.
+    """
+    if migration.overdue is not UNSET and migration.may_have_left:
+        return None  # the leader has done all that is safe
+    unreachable, cancelled = obstacle(state, migration)
+    if migration.may_have_left:
+        cancelled = ""
+    if cancelled and elapsed.obstacle >= CANCEL_SECONDS:
+        reason = cancelled
+    elif unreachable and elapsed.obstacle >= SILENT_SECONDS:
+        reason = unreachable
+    elif elapsed.progress >= (limit := _limit(state, migration, stop_timeout_seconds)):
+        reason = _why_stalled(migration, limit)
+    else:
+        return None
+    return ExpireOperation(
+        id=migration.id,
+        seen=migration.state,
+        turn=migration.turns,
+        reason=reason,
+        cancelled=reason == cancelled,
+    )
+
+
+def awaited_node(state: ClusterState, migration: OperationRecord) -> str:
+    """Return the node without which a migration can neither continue nor end, or ''."""
+    if migration.ended or not migration.may_have_left:
+        return ""
+    node = migration.target if migration.state is _S.COMPLETING else migration.source
+    return node if migration.overdue or why_unknown(state, node) else ""
+
+
+def why_waiting(state: ClusterState, migration: OperationRecord) -> str:
+    """Return which node blocks a migration and what an operator can do, or '' if none does."""
+    if migration.ended:
+        return ""
+    if not (node := awaited_node(state, migration)):
+        return _why_silent(state, migration)
+    completing = migration.state is _S.COMPLETING
+    vm = state.vms.get(migration.vm)
+    name = migration.name if vm is None else vm.name
+    if unanswered := why_unknown(state, node):
+        if completing:
+            waits = f"waits for {node} to resume the VM"
+        elif migration.arrived is True:
+            waits = f"whole on {migration.target}, and waits for {node}"
+        else:
+            waits = f"waits for {node}, the only node that knows where the guest is"
+        remedy = _if_host_is_lost(state, migration, node, name)
+        return (
+            f"{waits}: {unanswered}. Bring {node} back. Only if its host is off and will not "
+            f"return, run: {remedy}"
+        )
+    task = "resume the VM" if completing else "abort the migration"
+    last = f" (last report: {migration.message})" if migration.message else ""
+    return (
+        f"waits for {node} to {task}{last}: {migration.overdue}. Check libvirt and QEMU on {node}, "
+        f"or power the VM off: blixard vm stop {name} --force"
+    )
+
+
+def _if_host_is_lost(state: ClusterState, migration: OperationRecord, node: str, name: str) -> str:
+    """Return the CLI command that ends a migration without `node` and loses the least data."""
+    target_has_it = migration.arrived is True and not why_unknown(state, migration.target)
+    if target_has_it and node == migration.source:
+        return f"blixard operation resolve {migration.id} --host-is-off"
+    vm = state.vms.get(migration.vm)
+    if vm is not None and vm.has_copy:
+        return f"blixard vm recover {name} --host-is-off"
+    return f"blixard cluster remove {node} --data-lost (gives up the VMs of {node})"
+
+
+def _why_silent(state: ClusterState, migration: OperationRecord) -> str:
+    """Return why a required node is unreachable. The source is required until the permit moves."""
+    source = "" if migration.state is _S.COMPLETING else why_unknown(state, migration.source)
+    return why_unknown(state, migration.target) or source
+
+
+def _limit(state: ClusterState, migration: OperationRecord, stop_timeout_seconds: int) -> float:
+    seconds = PROGRESS_SECONDS[migration.state]
+    if not (migration.state is _S.TRANSFERRING and migration.may_have_left):
+        return seconds
+    if migration.way is MigrationWay.LIVE:
+        return seconds + _disks_mib(state, migration) // SCANNED_MIB_PER_SECOND
+    return OFFLINE_SECONDS + (stop_timeout_seconds if migration.way is MigrationWay.RESTART else 0)
+
+
+def _disks_mib(state: ClusterState, migration: OperationRecord) -> int:
+    vm = state.vms.get(migration.vm)
+    if vm is None:
+        return 0
+    volumes = (state.volumes[disk.volume] for disk in vm.spec.disks)
+    return vm.disk_bytes // 2**20 + sum(volume.size_mib for volume in volumes)
+
+
+def _why_stalled(migration: OperationRecord, limit: float) -> str:
+    source, target, time = migration.source, migration.target, roughly(limit)
+    if migration.state is _S.COMPLETING:
+        return f"node {target} has not resumed the VM within {time}"
+    if migration.state is _S.SWITCHING:
+        return f"the switchover from {source} to {target} has not finished within {time}"
+    if migration.may_have_left:
+        return f"no data went from {source} to {target} for {time}"
+    last = f" (last report: {migration.message})" if migration.message else ""
+    if migration.state is _S.PREPARING:
+        return f"node {target} made no progress in preparing for the VM for {time}{last}"
+    return f"node {source} did not begin to send the VM within {time}{last}"

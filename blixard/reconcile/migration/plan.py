@@ -1,0 +1,85 @@
+"""Plans a node's next step in a migration. Pure.
+
+Every step is idempotent, so after a crash the node plans again from the newest state. A step is
+never planned on possibly stale state: see `blixard.reconcile.migration.loop`.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from msgspec import UNSET
+
+from blixard.model.operation import MigrationWay, OperationRecord, OperationState
+from blixard.model.record import VmRecord
+from blixard.model.vm import Power
+
+_S = OperationState
+
+
+class Step(StrEnum):
+    """A node's next action in a migration."""
+
+    NOTHING = "nothing"
+    RECEIVE = "receive"  # The target prepares.
+    WATCH = "watch"  # The target checks whether the guest has fully arrived.
+    SEND = "send"  # The source sends the VM, or determines the result of an earlier attempt.
+    GIVE_UP = "give_up"  # The source ends a migration whose transfer has not begun.
+    GO_ON = "go_on"  # The target resumes the guest.
+    TIDY = "tidy"  # The node removes its leftover files.
+
+
+def next_step(operation: OperationRecord, vm: VmRecord | None, node: str) -> Step:
+    """Return the node's next step. `vm` is the migrating VM, or None if it no longer exists."""
+    if operation.ended:
+        return Step.TIDY if node in operation.leftovers else Step.NOTHING
+    if node == operation.target:
+        return _arriving(operation)
+    if node != operation.source or operation.state is _S.COMPLETING:
+        return Step.NOTHING
+    if operation.state is _S.PREPARING:
+        return Step.GIVE_UP if vm is not None and why_stay(operation, vm) else Step.NOTHING
+    return Step.SEND
+
+
+def _arriving(operation: OperationRecord) -> Step:
+    if operation.state is _S.PREPARING:
+        return Step.NOTHING if operation.cancel is True or operation.overdue else Step.RECEIVE
+    return Step.GO_ON if operation.state is _S.COMPLETING else Step.WATCH
+
+
+def why_stay(operation: OperationRecord, vm: VmRecord) -> str:
+    """Return why the migration must be aborted, or '' if it should continue."""
+    return why_cancelled(operation, vm) or operation.overdue or ""
+
+
+def end_state(migration: OperationRecord, vm: VmRecord) -> OperationState:
+    """Return the final state of an aborted migration. A missed deadline is a failure."""
+    failed = migration.overdue is not UNSET and not why_cancelled(migration, vm)
+    return _S.FAILED if failed else _S.CANCELLED
+
+
+def is_forced_off(vm: VmRecord) -> bool:
+    """Return whether a forced stop or a forced deletion of the VM is pending."""
+    return vm.stop_force and (vm.deleting or (vm.power is Power.STOPPED and not vm.settled))
+
+
+def why_cancelled(operation: OperationRecord, vm: VmRecord) -> str:
+    """Return which user request cancels the migration, or '' if none does."""
+    if operation.cancel is not UNSET:
+        return "cancelled by order"
+    if vm.deleting:
+        return f"VM {vm.name} is to be deleted"
+    if is_forced_off(vm) or (operation.way is MigrationWay.LIVE and not vm.settled):
+        order = vm.power.value if vm.action is UNSET else vm.action.value
+        return f"VM {vm.name} got another order meanwhile: {order}"
+    return ""
+
+
+def runs_there(operation: OperationRecord, vm: VmRecord) -> bool:
+    """Return whether the target starts or resumes the guest. Its worker handles later requests."""
+    if vm.deleting or is_forced_off(vm) or operation.way is MigrationWay.OFFLINE:
+        return False
+    if operation.way is MigrationWay.LIVE:
+        return vm.power is not Power.PAUSED
+    return vm.power is Power.RUNNING

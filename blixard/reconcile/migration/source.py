@@ -1,0 +1,397 @@
+"""The source's side of a migration: send the VM, and report that the guest has left.
+
+The source gives up the run permit only after its hypervisor confirms that the guest has left.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from typing import Any
+
+import structlog
+from msgspec.structs import replace
+
+from blixard.aiokit.tasks import spawn
+from blixard.hypervisor.contract.backend import DomainState
+from blixard.hypervisor.contract.migration import Pace, Sent, Stage
+from blixard.hypervisor.contract.tunnels import Tunnel
+from blixard.hypervisor.host.keyed_queue import uninterrupted
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.model.operation import MigrationWay, OperationRecord, OperationState, Progress
+from blixard.model.record import VmRecord
+from blixard.model.vm import Power
+from blixard.reconcile.migration.plan import end_state, is_forced_off, why_stay
+from blixard.reconcile.migration.ports import MigrationPorts, Offer, decode
+from blixard.reconcile.migration.shutdown import shut_down
+from blixard.reconcile.migration.source_lost import ended_after_sending
+from blixard.reconcile.migration.target import advance, clear_way
+from blixard.reconcile.vm.disk_checks import check_before_start
+from blixard.scheduler.placement.replica_warnings import has_replica_on
+
+_log = structlog.get_logger(__name__)
+
+ATTEMPTS = 3
+"""The maximum number of attempts for a migration that fails with transient errors."""
+TOLD_SECONDS = 1.0
+"""How often the migration's progress is reported."""
+LEADER_SECONDS = 1.0
+"""The timeout for confirming that the cluster has a leader.
+
+The guest is paused for switchover only while there is a leader, because the run permit has to be
+transferred at that point.
+"""
+DOWNTIME_MS = 50
+"""The initial downtime limit.
+
+QEMU uses all of it: QEMU pauses the guest as soon as the remaining memory can be sent in this time,
+even in the first pass.
+"""
+ABORT_SECONDS = 5.0
+"""How long the hypervisor has for each stage of an abort before the next, harder one."""
+ABORT_AGAIN_SECONDS = 0.2
+STALLED_SECONDS = 15.0
+"""After this long without data sent, the operation's message says so."""
+_DOING = {
+    Stage.STARTING: "starts its process there",
+    Stage.DISKS: "copies disks",
+    Stage.MEMORY: "copies memory",
+    Stage.SWITCHING: "",
+}
+
+
+class Departure:
+    """One attempt to send a VM to the target.
+
+    :param changed: set when the hypervisor reports an event for the guest.
+    :param on_failure: called if a background task crashes.
+    """
+
+    def __init__(
+        self,
+        ports: MigrationPorts,
+        operation: OperationRecord,
+        vm: VmRecord,
+        *,
+        changed: asyncio.Event,
+        on_failure: Callable[[BaseException], None],
+    ) -> None:
+        self._ports = ports
+        self._one = operation
+        self._vm = vm
+        self._changed = changed
+        self._on_failure = on_failure
+        self._sent = Sent(stage=Stage.STARTING)
+        self._still_since = 0.0
+        self._rate = 0  # The last measured rate, used to estimate other migrations.
+
+    async def run(self) -> None:
+        """Send the VM, or determine the result of an earlier attempt, and advance the migration."""
+        vm, operation = self._vm, self._one
+        clear_way(operation)
+        if not await self._is_here():
+            if operation.sending is True:
+                await self._gone()
+            else:
+                why = f"somebody has removed the domain of VM {vm.name} on {operation.source}"
+                await advance(self._ports, operation, OperationState.FAILED, why)
+            return
+        if await ended_after_sending(self._ports.vms, operation, vm):
+            _log.warning(
+                "the guest ended here, and is whole there", vm=vm.name, node=operation.target
+            )
+            await self._gone()
+            return
+        if why_stay(operation, vm):
+            if operation.way is MigrationWay.RESTART and operation.sending is True:
+                await self._is_shut_down()  # An earlier attempt may have pressed the power button.
+            await self._aborted()
+            return
+        # Record that sending begins. This makes delayed commands stale: a request that the target
+        # prepare again would destroy the guest from here on.
+        if not await advance(self._ports, operation, operation.state, sends=True):
+            return
+        self._one = replace(operation, turn=operation.turns + 1, sending=True)
+        try:
+            # The migration drops a replica on the target, which may be the last good copy.
+            if operation.way is MigrationWay.OFFLINE and has_replica_on(vm, operation.target):
+                await check_before_start(self._ports.vms, vm)
+            if operation.way is MigrationWay.RESTART:
+                await self._shut_down()
+                if self._why_stay():
+                    await self._aborted()
+                    return
+            sent = await self._send(await self._offer())
+        except BlixardError as error:
+            if not await self._is_here():
+                await self._gone()
+                return
+            await self._failed(error)
+            return
+        if not sent and not await self._is_here():
+            await self._gone()
+        elif not sent:
+            await self._aborted()
+
+    async def _is_here(self) -> bool:
+        """Return whether the hypervisor still has the guest. No tunnel may be open.
+
+        The hypervisor cannot tell while QEMU hangs at the switchover. A forced stop kills that
+        process here, because the VM's worker does not act before the migration has ended.
+        """
+        uuid = self._vm.uuid
+        try:
+            return await self._ports.guests.recall(uuid)
+        except BlixardError:
+            if not is_forced_off(self._newest_vm()):
+                raise
+        await self._ports.vms.backend.destroy(uuid)
+        return await self._ports.guests.recall(uuid)
+
+    async def _offer(self) -> Offer:
+        request = r.AdmitMigrationRequest(id=self._one.id)
+        reply = await self._ports.ask(self._one.target, request)
+        assert isinstance(reply, r.AdmitMigrationReply)
+        return decode(reply.offer)
+
+    async def _shut_down(self) -> None:
+        """Shut the guest down for a migration with restart.
+
+        :raises BlixardError: FAILED_PRECONDITION if the guest does not shut down in time.
+        """
+        await advance(self._ports, self._one, self._one.state, "shuts its guest down")
+        self._one = self._newest()
+        if not await self._is_shut_down() and not self._why_stay():
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"the guest of VM {self._vm.name} has not shut down within "
+                f"{self._ports.stop_timeout_seconds} s: stop it, by force if need be, and move it "
+                "then",
+            )
+
+    async def _is_shut_down(self) -> bool:
+        return await shut_down(
+            self._ports.vms.backend,
+            self._vm.uuid,
+            patience=self._ports.stop_timeout_seconds,
+            wanted=lambda: not self._why_stay(),
+            forced=lambda: is_forced_off(self._newest_vm()),
+            changed=self._changed,
+        )
+
+    def _why_stay(self) -> str:
+        return why_stay(self._newest(), self._newest_vm())
+
+    async def _send(self, offer: Offer) -> bool:
+        """Send the VM through the offered tunnel, and report at once when the guest has left."""
+        has_leader = await self._is_led()
+        tunnel = await self._ports.tunnels.open(offer.tunnel, offer.sockets)
+        limit = asyncio.timeout(None)
+        background = [
+            self._tell(),
+            self._abort_on_request(tunnel, limit),
+            self._mind_leader(has_leader),
+        ]
+        tasks = [self._beside(work) for work in background]
+        try:
+            sent = False
+            with suppress(TimeoutError):
+                async with limit:
+                    sent = await self._ports.guests.send(
+                        self._vm.uuid,
+                        offer.berth,
+                        offer.sockets,
+                        pace=self._pace(may_switch=has_leader),
+                        told=self._hear,
+                    )
+            if sent:  # The guest is paused, so report first and clean up later.
+                for task in tasks:
+                    task.cancel()
+                await self._gone()
+            return sent
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+            await tunnel.close()
+
+    def _beside(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        async def tried() -> None:
+            try:
+                await work
+            except BlixardError as error:  # The migration continues without this task.
+                _log.info("beside a move", operation=self._one.id, error=str(error))
+
+        return spawn(tried(), name=f"operation {self._one.id}", on_failure=self._on_failure)
+
+    def _hear(self, sent: Sent) -> None:
+        if sent.stage is Stage.SWITCHING and not self._still_since:
+            self._still_since = time.monotonic()
+        self._rate = sent.bytes_per_second or self._rate
+        self._sent = sent
+
+    async def _tell(self) -> None:
+        """Report the migration's progress periodically."""
+        reported, reported_stalled = Progress(), False
+        done, done_at = 0, time.monotonic()
+        while True:
+            await asyncio.sleep(TOLD_SECONDS)
+            now = self._progress()
+            switching = self._sent.stage is Stage.SWITCHING
+            state = OperationState.SWITCHING if switching else self._one.state
+            if now.bytes_done != done:
+                done, done_at = now.bytes_done, time.monotonic()
+            stalled = not switching and time.monotonic() - done_at >= STALLED_SECONDS
+            if (now, stalled) == (reported, reported_stalled) and state is self._one.state:
+                continue
+            message = _DOING[self._sent.stage]
+            if stalled:
+                message += f"; no data went to {self._one.target} for over {STALLED_SECONDS:g} s"
+            if await advance(self._ports, self._one, state, message, progress=now):
+                reported, reported_stalled = now, stalled
+                self._one = self._newest()
+
+    async def _abort_on_request(self, tunnel: Tunnel, limit: asyncio.Timeout) -> None:
+        """Abort the transfer once the VM is to stay. This task is cancelled when `send` returns.
+
+        An abort waits for both QEMU processes. Closing the tunnel frees the source from a target
+        that hangs. If the source's own QEMU hangs, `limit` ends the wait for the hypervisor.
+        """
+        await self._until_it_is_to_stay()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(ABORT_SECONDS):
+                while True:  # the hypervisor ignores an abort that comes before the transfer
+                    with suppress(BlixardError):
+                        await self._ports.guests.stop_sending(self._vm.uuid)
+                    await asyncio.sleep(ABORT_AGAIN_SECONDS)
+        _log.warning("an abort has no effect, closing the tunnel", operation=self._one.id)
+        # An offline transfer needs no QEMU, and must not be interrupted while it undefines the VM.
+        if self._one.way is MigrationWay.LIVE:
+            limit.reschedule(asyncio.get_running_loop().time() + ABORT_SECONDS)
+        await uninterrupted(tunnel.close())
+
+    async def _until_it_is_to_stay(self) -> None:
+        async for _ in self._ports.vms.watch():
+            state = self._ports.vms.state()
+            vm, operation = state.vms.get(self._vm.uuid), state.operations.get(self._one.id)
+            if vm is None or operation is None or operation.ended or why_stay(operation, vm):
+                return
+
+    async def _mind_leader(self, had_leader: bool) -> None:
+        """Allow the switchover only while the cluster has a leader."""
+        while True:
+            await asyncio.sleep(LEADER_SECONDS / 2)
+            has_leader = await self._is_led()
+            if has_leader is not had_leader:
+                with suppress(BlixardError):  # Retried, or the switchover could never happen.
+                    pace = self._pace(may_switch=has_leader)
+                    await self._ports.guests.set_pace(self._vm.uuid, pace)
+                    had_leader = has_leader
+
+    async def _is_led(self) -> bool:
+        try:
+            async with asyncio.timeout(LEADER_SECONDS):
+                await self._ports.vms.read_index()
+        except (BlixardError, TimeoutError):
+            return False
+        return True
+
+    def _pace(self, *, may_switch: bool) -> Pace:
+        limits = filter(None, (self._one.mib_per_second, self._ports.mib_per_second))
+        return Pace(
+            mib_per_second=min(limits, default=0), downtime_ms=DOWNTIME_MS if may_switch else 0
+        )
+
+    def _progress(self) -> Progress:
+        sent = self._sent
+        return Progress(
+            bytes_done=sent.bytes_done,
+            bytes_total=sent.bytes_total,
+            bytes_per_second=sent.bytes_per_second,
+            downtime_ms=sent.downtime_ms,
+        )
+
+    async def _gone(self) -> None:
+        """Give up the run permit after the guest has left. The VM's files here are now obsolete."""
+        self._ports.permits.withdraw(self._vm.uuid)
+        downtime_ms = (
+            round((time.monotonic() - self._still_since) * 1000) if self._still_since else 0
+        )
+        total = max(self._sent.bytes_total, self._sent.bytes_done)
+        progress = Progress(
+            bytes_done=total,
+            bytes_total=total,
+            bytes_per_second=self._rate,
+            downtime_ms=downtime_ms,
+        )
+        operation = self._newest()
+        if await advance(self._ports, operation, OperationState.COMPLETING, progress=progress):
+            # The guest is paused, so do not wait for the target's next update from the leader.
+            self._beside(self._wake_target())
+
+    async def _wake_target(self) -> None:
+        await self._ports.ask(self._one.target, r.GetOperationRequest(id=self._one.id))
+
+    async def _failed(self, error: BlixardError) -> None:
+        """Retry after a transient error; otherwise end the migration."""
+        _log.warning("a VM did not get away", vm=self._vm.name, error=str(error))
+        if self._why_stay():  # the abort itself may have caused the error
+            await self._aborted()
+            return
+        if self._one.way is MigrationWay.LIVE and await self._has_shut_down():
+            await self._stays(OperationState.FAILED, "its guest shut down during the migration")
+            return
+        operation = self._newest()
+        tried = operation.attempts if isinstance(operation.attempts, int) else 0
+        retry = error.code in {Code.UNAVAILABLE, Code.CONFLICT} and tried + 1 < ATTEMPTS
+        if self._one.way is MigrationWay.RESTART:
+            retry = False  # The guest is off and should run, so restart it here without delay.
+        if retry and not await self._has_crashed():
+            message = f"tries again: {error.message}"
+            await advance(self._ports, operation, OperationState.PREPARING, message)
+            return
+        await self._stays(OperationState.FAILED, error.message)
+
+    async def _aborted(self) -> None:
+        """End a migration that was cancelled or has missed a deadline."""
+        state = end_state(self._newest(), self._newest_vm())
+        await self._stays(state, self._why_stay() or "it was ended")
+
+    async def _stays(self, state: OperationState, reason: str) -> None:
+        """End the migration with the VM on this node, and restart its guest if the attempt ended
+        it.
+        """
+        vm = self._newest_vm()
+        if not vm.deleting and vm.power is Power.RUNNING:
+            if await self._has_crashed():
+                try:
+                    await check_before_start(self._ports.vms, vm)
+                except BlixardError as error:
+                    reason = f"{reason}; its process had ended: {error.message}"
+                else:
+                    await self._ports.vms.backend.start(vm.uuid)
+                    reason = f"{reason}; its process had ended, and it was started again"
+            elif self._one.way is MigrationWay.RESTART:
+                await self._ports.vms.backend.start(vm.uuid)
+        await advance(self._ports, self._newest(), state, reason)
+
+    async def _has_crashed(self) -> bool:
+        seen = await self._ports.vms.backend.observe(self._vm.uuid)
+        return seen is not None and seen.state is DomainState.FAILED
+
+    async def _has_shut_down(self) -> bool:
+        seen = await self._ports.vms.backend.observe(self._vm.uuid)
+        return seen is not None and seen.state in {DomainState.STOPPING, DomainState.STOPPED}
+
+    def _newest_vm(self) -> VmRecord:
+        return self._ports.vms.state().vms.get(self._vm.uuid, self._vm)
+
+    def _newest(self) -> OperationRecord:
+        """Return the newest known record. This node's own last command may not be applied here
+        yet.
+        """
+        known = self._ports.vms.state().operations.get(self._one.id, self._one)
+        return known if known.turns >= self._one.turns else self._one

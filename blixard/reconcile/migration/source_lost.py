@@ -1,0 +1,42 @@
+"""Decides which side has the newest data if a migration's source lost power at the switchover.
+
+The target had the complete guest, but the source never got the confirmation. The source's
+hypervisor may then have resumed its own guest. The target knows nothing of that guest's writes, so
+they must be kept. If the source's disks were not written since, the target's copy is equally new
+and also has the guest's memory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from blixard.model.operation import MigrationWay, OperationRecord
+from blixard.model.record import VmRecord
+from blixard.reconcile.ports import Ports
+from blixard.reconcile.vm.plan import is_off
+
+
+async def ended_after_sending(ports: Ports, operation: OperationRecord, vm: VmRecord) -> bool:
+    """Return whether the guest ended here after the target had it complete, with no later writes.
+
+    The source's hypervisor resumes its guest only after several seconds without an answer, while
+    the target reports the arrival after one second. A write that is newer than that report
+    therefore comes from a resumed guest.
+    """
+    if operation.arrived is not True or operation.way is not MigrationWay.LIVE:
+        return False
+    seen = await ports.backend.observe(vm.uuid)
+    if seen is None or not is_off(seen):
+        return False
+    volumes = ports.state().volumes
+    disks = [ports.files(vm.uuid).disk]
+    disks += (
+        Path(ports.volumes.disk(volumes[disk.volume], read_only=disk.read_only).path)
+        for disk in vm.spec.disks
+    )
+    return await asyncio.to_thread(_last_write_ms, disks) < operation.since_ms
+
+
+def _last_write_ms(disks: list[Path]) -> float:
+    return max(disk.stat().st_mtime for disk in disks) * 1000

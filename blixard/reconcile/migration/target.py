@@ -1,0 +1,174 @@
+"""The target's side of a migration: prepare for the VM, admit the source, resume the guest."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import AsyncExitStack, suppress
+
+import structlog
+from msgspec.structs import replace
+
+from blixard.hypervisor.contract.backend import Disk
+from blixard.hypervisor.contract.migration import Berth
+from blixard.hypervisor.host import migration_sockets
+from blixard.hypervisor.host.migration_sockets import sockets_of
+from blixard.model.command import AdvanceOperation
+from blixard.model.errors import BlixardError, Code
+from blixard.model.operation import MigrationWay, OperationRecord, OperationState, Progress
+from blixard.model.record import VmRecord
+from blixard.model.transfer import Priority, Transfer
+from blixard.model.volume import MIB
+from blixard.reconcile.images.replicas import Told
+from blixard.reconcile.migration.plan import runs_there
+from blixard.reconcile.migration.ports import MigrationPorts, Offer, encode
+from blixard.reconcile.vm.desired import wanted
+from blixard.reconcile.vm.domain_names import available_name
+from blixard.reconcile.vm.image_progress import PROGRESS_SECONDS, said
+from blixard.state.vm.addresses import arrived
+
+_log = structlog.get_logger(__name__)
+
+OUTSTANDING_SECONDS = 1.0
+"""How long a fully transferred guest waits for its run permit before the target reports this.
+
+The permit usually arrives at once, and each report is a log entry.
+"""
+
+
+class Arrival:
+    """The target's resources for one incoming migration. Must always be closed."""
+
+    def __init__(self, ports: MigrationPorts) -> None:
+        self._ports = ports
+        self._held = AsyncExitStack()
+        self._berth: Berth | None = None
+
+    def withdraw(self) -> bool:
+        """Withdraw the current preparation from the source. Return whether it was still unused."""
+        berth, self._berth = self._berth, None
+        return berth is not None
+
+    async def receive(self, operation: OperationRecord, vm: VmRecord) -> None:
+        """Prepare this node for the VM and advance the migration to TRANSFERRING.
+
+        :raises BlixardError: if the VM cannot migrate to this node.
+        """
+        await self._held.aclose()
+        vms = self._ports.vms
+        disks, sizes = self._volumes(vm)
+        local_vm = arrived(vms.state(), replace(vm, node=operation.target))
+        domain = await self._held.enter_async_context(
+            wanted(
+                vms, local_vm, disks, lambda image: self._told(operation, image), Priority.MIGRATION
+            )
+        )
+        self._ports.permits.admit(vm.uuid, operation.id)
+        domain = replace(domain, name=await available_name(vms.backend, vm))
+        sockets, live = sockets_of(domain.name, operation.id), operation.way is MigrationWay.LIVE
+        self._berth = await self._ports.guests.receive(domain, sizes, sockets, live=live)
+        await advance(self._ports, operation, OperationState.TRANSFERRING)
+
+    async def admit(self, operation: OperationRecord) -> bytes:
+        """Return the encoded offer for the source.
+
+        Each preparation is offered only once, because data from an earlier attempt would remain
+        visible in the disks.
+
+        :raises BlixardError: UNAVAILABLE if this node must prepare again.
+        """
+        berth, self._berth = self._berth, None
+        if berth is None:
+            why = f"node {operation.target} has to make ready again"
+            raise BlixardError(Code.UNAVAILABLE, why, retry_after=1.0)
+        sockets = sockets_of(berth.name, operation.id)  # AppArmor matches them by the domain's name
+        tunnel = await self._ports.tunnels.admit(operation.source, operation.id, sockets)
+        return encode(Offer(berth=berth, sockets=sockets, tunnel=tunnel))
+
+    async def watch(self, operation: OperationRecord) -> None:
+        """Report that the guest has fully arrived, if its run permit does not follow promptly."""
+        guests = self._ports.guests
+        if operation.arrived is True or not await guests.has_arrived(operation.vm, persist=False):
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(OUTSTANDING_SECONDS):
+                async for _ in self._ports.vms.watch():
+                    if self._ports.vms.state().operations.get(operation.id) != operation:
+                        return
+        if not await guests.has_arrived(operation.vm, persist=True):
+            return
+        message = (
+            f"whole on {operation.target}, and waits for {operation.source} to say that it is "
+            "gone there"
+        )
+        await advance(self._ports, operation, operation.state, message, arrived=True)
+
+    async def go_on(self, operation: OperationRecord, vm: VmRecord) -> None:
+        """Let the guest run here, now that this node owns the VM, and complete the migration."""
+        begun = time.monotonic()
+        self._ports.permits.grant(vm.uuid, vm.permit_epoch)
+        if runs_there(operation, vm):
+            await self._ports.vms.backend.start(vm.uuid)
+        downtime_ms = operation.progress.downtime_ms + round((time.monotonic() - begun) * 1000)
+        self._ports.permits.dismiss(vm.uuid, operation.id)
+        clear_way(operation)
+        total = operation.progress.bytes_total
+        progress = replace(operation.progress, bytes_done=total, downtime_ms=downtime_ms)
+        await advance(self._ports, operation, OperationState.COMPLETED, progress=progress)
+
+    async def close(self) -> None:
+        """Release the images that were held for the guest."""
+        await self._held.aclose()
+
+    def _volumes(self, vm: VmRecord) -> tuple[tuple[Disk, ...], dict[str, int]]:
+        """Return the VM's volumes as disks on this node, and their sizes in bytes."""
+        known = self._ports.vms.state().volumes
+        disks = tuple(
+            self._ports.vms.volumes.disk(known[disk.volume], read_only=disk.read_only)
+            for disk in vm.spec.disks
+        )
+        return disks, {disk.volume: known[disk.volume].size_mib * MIB for disk in vm.spec.disks}
+
+    def _told(self, operation: OperationRecord, image: str) -> Told:
+        last = float("-inf")
+
+        async def tell(transfer: Transfer) -> None:
+            nonlocal last
+            if time.monotonic() - last >= PROGRESS_SECONDS:
+                last = time.monotonic()
+                await advance(self._ports, operation, operation.state, said(image, transfer))
+
+        return tell
+
+
+def clear_way(operation: OperationRecord) -> None:
+    """Remove the migration's sockets on this host, which a killed daemon may have left behind."""
+    migration_sockets.remove(sockets_of(operation.name, operation.id))
+
+
+async def advance(
+    ports: MigrationPorts,
+    operation: OperationRecord,
+    state: OperationState,
+    message: str = "",
+    *,
+    progress: Progress | None = None,
+    arrived: bool | None = None,
+    sends: bool = False,
+) -> bool:
+    """Propose a migration's progress. Return False if refused, usually because it is stale."""
+    body = AdvanceOperation(
+        id=operation.id,
+        seen=operation.state,
+        state=state,
+        message=message,
+        progress=progress,
+        arrived=arrived,
+        turn=operation.turn,
+        sends=sends,
+    )
+    outcome = await ports.vms.propose(body)
+    if outcome.code is None:
+        return True
+    _log.info("operation moved on", operation=operation.id, to=state.value, reason=outcome.message)
+    return False

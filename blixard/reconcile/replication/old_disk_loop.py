@@ -1,0 +1,144 @@
+"""Cleans up on a node whose VMs failed over to other nodes while it was unreachable.
+
+The loop stops a guest that still runs under the old run permit and reports the split brain. It then
+sets the disks aside and reports them. Old disks are removed only at an operator's request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+import structlog
+from msgspec import UNSET
+
+from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.tasks import spawn
+from blixard.hypervisor.contract.backend import DomainState
+from blixard.hypervisor.disks import old_disks
+from blixard.hypervisor.host.layout import Layout
+from blixard.model.command import INTEGRITY_LEVEL
+from blixard.model.errors import BlixardError
+from blixard.model.vm_recovery import OldDiskRecord, ReportOldDisk, ReportSplitBrain
+from blixard.reconcile.ports import Ports
+from blixard.reconcile.vm.plan import is_off
+
+_log = structlog.get_logger(__name__)
+
+RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
+"""How long to wait after the first failure, the second, and so on."""
+REPORT_SECONDS = 1.0
+"""How long a split-brain guest is left running so that it can be reported first."""
+
+
+class OldDiskLoop:
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
+
+    def __init__(
+        self, ports: Ports, layout: Layout, *, on_failure: Callable[[BaseException], None]
+    ) -> None:
+        self._ports = ports
+        self._layout = layout
+        self._on_failure = on_failure
+        self._follower: asyncio.Task[None] | None = None
+        self._working: dict[str, asyncio.Task[None]] = {}
+        self._found_running: set[str] = set()
+
+    def start(self) -> None:
+        """Start the loop. The backend must be open."""
+        self._follower = spawn(self._follow(), name="old disks", on_failure=self._on_failure)
+
+    async def close(self) -> None:
+        """Stop between steps. The daemon's next start continues."""
+        tasks = [*filter(None, [self._follower]), *self._working.values()]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _follow(self) -> None:
+        state = self._ports.state
+        async for _ in self._ports.watch(lambda: (state().old_disks,)):
+            for key in sorted(state().old_disks):
+                if key not in self._working and self._due(key) is not None:
+                    work = self._see_to(key)
+                    self._working[key] = spawn(work, name=key, on_failure=self._on_failure)
+
+    def _due(self, key: str) -> OldDiskRecord | None:
+        """Return the old disk's record if this node must set it aside or remove it."""
+        old_disk = self._ports.state().old_disks.get(key)
+        if old_disk is None or old_disk.node != self._ports.node:
+            return None
+        return old_disk if old_disk.awaited or old_disk.deleting else None
+
+    async def _see_to(self, key: str) -> None:
+        failures = 0
+        try:
+            while (old_disk := self._due(key)) is not None:
+                try:
+                    await (
+                        self._set_aside(old_disk) if old_disk.awaited else self._remove(old_disk)
+                    )
+                except BlixardError as error:
+                    _log.warning("old disks have to wait", vm=old_disk.name, error=str(error))
+                    await asyncio.sleep(RETRY_SECONDS[min(failures, len(RETRY_SECONDS) - 1)])
+                    failures += 1
+        finally:
+            del self._working[key]
+            self._found_running.discard(key)
+
+    async def _set_aside(self, old_disk: OldDiskRecord) -> None:
+        """Stop the guest and set its disks aside.
+
+        Only the newest state is used, because the VM may have returned to this node meanwhile.
+        """
+        ports = self._ports
+        await ports.read_index()
+        if not self._is_awaited(old_disk):
+            return
+        await self._end_guest(old_disk)  # Before locking: a migration may hold the lock for long.
+        async with ports.hands.on(old_disk.vm):
+            await self._end_guest(old_disk)
+            work = partial(
+                old_disks.set_aside, self._layout, old_disk.id, old_disk.vm, old_disk.volumes
+            )
+            kept = await in_thread(work)
+            await ports.backend.undefine(old_disk.vm, str(ports.files(old_disk.vm).directory))
+        await self._report_split_brain(old_disk.id)
+        _log.info("old disks are set aside", vm=old_disk.name, id=old_disk.id, paths=kept.paths)
+        await ports.propose(
+            ReportOldDisk(id=old_disk.id, paths=kept.paths, size_bytes=kept.size_bytes)
+        )
+
+    def _is_awaited(self, old_disk: OldDiskRecord) -> bool:
+        now = self._due(old_disk.id)
+        return now is not None and now.awaited
+
+    async def _end_guest(self, old_disk: OldDiskRecord) -> None:
+        self._ports.permits.withdraw(old_disk.vm)
+        seen = await self._ports.backend.observe(old_disk.vm)
+        if seen is not None and not is_off(seen):
+            _log.error(
+                "a VM that was recovered elsewhere still ran here: it is ended", vm=old_disk.name
+            )
+            if seen.state is DomainState.RUNNING:  # a paused guest has not diverged
+                self._found_running.add(old_disk.id)
+                # First, because the running guest is the only evidence that outlasts a crash of
+                # this daemon. If the report fails here, it is repeated once the guest is off.
+                with suppress(TimeoutError, BlixardError):
+                    async with asyncio.timeout(REPORT_SECONDS):
+                        await self._report_split_brain(old_disk.id)
+            await self._ports.backend.destroy(old_disk.vm)
+
+    async def _report_split_brain(self, key: str) -> None:
+        """Report a guest that was found running, unless the state has that already."""
+        state = self._ports.state()
+        old = state.old_disks.get(key)
+        unreported = old is not None and old.split_brain_at_ms is UNSET
+        if key in self._found_running and unreported and state.level >= INTEGRITY_LEVEL:
+            await self._ports.propose(ReportSplitBrain(id=key))
+
+    async def _remove(self, old_disk: OldDiskRecord) -> None:
+        await in_thread(partial(old_disks.remove, self._layout, old_disk.id))
+        await self._ports.propose(ReportOldDisk(id=old_disk.id))

@@ -1,0 +1,121 @@
+"""Verifies the replicas that this node keeps: at daemon start, periodically, and on suspicion.
+
+A replica is locked for one slice at a time, so replication continues during a long scrub. The
+replicas that are due take turns, so a large replica does not delay the others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+
+import structlog
+
+from blixard.images.blobs.scrub_plan import pause_seconds
+from blixard.model.errors import BlixardError
+from blixard.reconcile.replication.ports import StandbyPorts
+from blixard.replication.health import Health
+
+SLICE_BYTES = 64 << 20
+BUSY_SECONDS = 2.0
+"""The retry interval while a transfer is using the replica."""
+RETRY_SECONDS = 600.0
+"""The retry interval after a check that could not run, and the interval for finding new
+replicas.
+"""
+
+_log = structlog.get_logger(__name__)
+
+
+def due_at(health: Health, now: float, interval_seconds: float) -> float:
+    """Return when a replica is scrubbed next, in Unix seconds. Interval 0 means only on request."""
+    if health.position is not None or not health.verified_at or health.verified_at > now:
+        return now
+    return health.verified_at + interval_seconds if interval_seconds else math.inf
+
+
+class ReplicaScrub:
+    """Runs until it is cancelled. The store marks and announces the damage that is found."""
+
+    def __init__(self, ports: StandbyPorts) -> None:
+        self._ports = ports
+        self._store = ports.vms.standbys
+        self._bell = asyncio.Event()
+        self._unchecked: set[str] = set()
+        # Both on the monotonic clock. Only the first is cut short by a transfer.
+        self._idle_until: dict[str, float] = {}
+        self._postponed: dict[str, float] = {}
+
+    def ring(self, uuid: str) -> None:
+        """Wake the scrubber after a transfer, which may have made the replica due."""
+        self._idle_until.pop(uuid, None)
+        self._bell.set()
+
+    async def run(self) -> None:
+        """Check the files of all replicas without pauses, then scrub those that are due."""
+        with suppress(BlixardError):  # the first round logs it
+            self._unchecked = await self._store.uuids()
+        while True:
+            self._bell.clear()
+            try:
+                seconds = await self._round()
+            except BlixardError as error:
+                _log.warning("cannot list the replicas to verify", error=str(error))
+                seconds = RETRY_SECONDS
+            with suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    await self._bell.wait()
+
+    async def _round(self) -> float:
+        """Give each replica one turn; returns the seconds until the next round."""
+        uuids = await self._store.uuids()
+        self._unchecked &= uuids
+        for times in (self._idle_until, self._postponed):
+            for uuid in times.keys() - uuids:
+                del times[uuid]
+        waits = [RETRY_SECONDS]
+        for uuid in sorted(self._unchecked):
+            waits.append(await self._turn(uuid, self._check))
+        for uuid in sorted(uuids - self._unchecked):
+            waits.append(await self._turn(uuid, self._scrub))
+        return min(waits)
+
+    async def _turn(self, uuid: str, work: Callable[[str], Awaitable[float]]) -> float:
+        until = max(self._idle_until.get(uuid, 0.0), self._postponed.get(uuid, 0.0))
+        if (wait := until - time.monotonic()) > 0:
+            return wait
+        self._idle_until[uuid] = 0.0
+        try:
+            wait = min(await work(uuid), RETRY_SECONDS)
+        except BlixardError as error:
+            _log.error("cannot verify a replica", uuid=uuid, error=str(error))
+            self._postponed[uuid] = time.monotonic() + RETRY_SECONDS
+            return RETRY_SECONDS
+        if uuid in self._idle_until:  # else a transfer has ended meanwhile
+            self._idle_until[uuid] = time.monotonic() + wait
+        return wait
+
+    async def _check(self, uuid: str) -> float:
+        if self._store.is_busy(uuid):
+            return BUSY_SECONDS
+        await self._store.check(uuid, request_scrub=bool(self._ports.scrub_interval_seconds))
+        self._unchecked.discard(uuid)
+        return 0.0
+
+    async def _scrub(self, uuid: str) -> float:
+        if (health := await self._store.health(uuid)) is None:
+            return math.inf
+        now = time.time()
+        if (wait := due_at(health, now, self._ports.scrub_interval_seconds) - now) > 0:
+            return wait
+        if self._store.is_busy(uuid):
+            return BUSY_SECONDS
+        began = time.monotonic()
+        read_bytes = await self._store.scrub(uuid, SLICE_BYTES)
+        self._ports.scrubbed(read_bytes)
+        rate = self._ports.scrub_bytes_per_second
+        await asyncio.sleep(pause_seconds(read_bytes, time.monotonic() - began, rate))
+        return 0.0

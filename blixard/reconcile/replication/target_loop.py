@@ -1,0 +1,172 @@
+"""The target's side of replication: receives VM replicas and removes obsolete replicas."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+import structlog
+
+from blixard.aiokit.tasks import spawn
+from blixard.model.errors import BlixardError, Code
+from blixard.model.standby import LoseStandby
+from blixard.reconcile.replication.ports import Serve, StandbyPorts
+from blixard.reconcile.replication.scrub import ReplicaScrub
+from blixard.replication.index import Damaged
+from blixard.replication.receiving import receive
+from blixard.replication.wire import Wire
+
+_log = structlog.get_logger(__name__)
+
+LOOK_SECONDS = 600.0
+"""How often to check that the replicas still exist. Nothing else reads a stopped VM's replica."""
+RETRY_SECONDS = 5.0
+CATCH_UP_SECONDS = 5.0
+
+
+class HolderLoop:
+    """Runs until closed. `on_failure` is called if the loop itself crashes."""
+
+    def __init__(self, ports: StandbyPorts, *, on_failure: Callable[[BaseException], None]) -> None:
+        self._ports = ports.vms
+        self._ways = ports.ways
+        self._found_damage = ports.found_damage
+        self._scrub = ReplicaScrub(ports)
+        self._on_failure = on_failure
+        self._bell = asyncio.Event()
+        self._tasks: list[asyncio.Task[None]] = []
+        self._arrivals: dict[asyncio.Task[None], Wire] = {}
+        self._closed = False
+
+    def start(self) -> None:
+        """Start the loop. The backend must be open."""
+        self._ways.serve(self._admit)
+        self._ports.standbys.on_damage = self._on_damage
+        for work in (self._follow_state(), self._run(), self._scrub.run()):
+            self._tasks.append(spawn(work, name="holder", on_failure=self._on_failure))
+
+    async def close(self) -> None:
+        """Stop the loop. Partly received checkpoints are saved if that takes only a few seconds."""
+        self._closed = True
+        for wire in self._arrivals.values():
+            wire.cut()
+        if self._arrivals:
+            await asyncio.wait(self._arrivals, timeout=RETRY_SECONDS)
+        tasks = [*self._tasks, *self._arrivals]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+
+    def _on_damage(self) -> None:
+        self._found_damage()
+        self._bell.set()
+
+    async def _admit(self, peer: str, uuid: str, epoch: int) -> Serve:
+        await self._catch_up()
+        self._check_permit(peer, uuid, epoch)
+        return partial(self._serve, peer, uuid, epoch)
+
+    async def _catch_up(self) -> None:
+        try:
+            async with asyncio.timeout(CATCH_UP_SECONDS):
+                await self._ports.read_index()
+        except TimeoutError as error:
+            why = f"{self._ports.node} reaches no majority, and cannot tell who has the permit"
+            raise BlixardError(Code.UNAVAILABLE, why) from error
+
+    def _check_permit(self, peer: str, uuid: str, epoch: int) -> None:
+        vm = self._ports.state().vms.get(uuid)
+        if vm is None or (vm.node, vm.permit_epoch) != (peer, epoch):
+            raise BlixardError(Code.PERMISSION_DENIED, f"{peer} does not have the VM's permit")
+        if not self._holds(uuid):
+            why = f"{self._ports.node} is not to keep a copy of VM {vm.name}"
+            raise BlixardError(Code.FAILED_PRECONDITION, why)
+
+    def _holds(self, uuid: str) -> bool:
+        return uuid in self._ports.state().holdings.get(self._ports.node, ())
+
+    def _serve(self, peer: str, uuid: str, epoch: int, connection: socket.socket) -> None:
+        if self._closed:
+            connection.close()
+            return
+
+        async def check_permit() -> None:
+            with suppress(BlixardError):  # Without quorum, the permit cannot move either.
+                await self._catch_up()
+            self._check_permit(peer, uuid, epoch)
+
+        def ended(task: asyncio.Task[None]) -> None:
+            connection.close()
+            del self._arrivals[task]
+            self._scrub.ring(uuid)
+            if not self._holds(uuid):
+                self._bell.set()
+
+        wire = Wire(connection, peer)
+        work = receive(wire, self._ports.standbys, uuid, epoch, check_permit=check_permit)
+        task = spawn(work, name=f"copy of {uuid}", on_failure=self._on_failure)
+        self._arrivals[task] = wire
+        task.add_done_callback(ended)
+
+    async def _follow_state(self) -> None:
+        ports = self._ports
+
+        def watched() -> tuple[object, ...]:
+            # A late report of the VM's node can list a damaged replica as complete again.
+            state = ports.state()
+            listed = any(self._is_listed(uuid) for uuid in ports.standbys.damaged)
+            return state.holdings.get(ports.node), state.vms if listed else None
+
+        async for _ in ports.watch(watched):
+            self._bell.set()
+
+    def _is_listed(self, uuid: str) -> bool:
+        """Return whether the state lists this node's replica of the VM as complete."""
+        vm = self._ports.state().vms.get(uuid)
+        replica = None if vm is None else vm.standby_on(self._ports.node)
+        return replica is not None and replica.is_whole
+
+    async def _run(self) -> None:
+        while True:
+            self._bell.clear()  # Cleared before the work, so that no wake-up is lost.
+            try:
+                await self._remove_others()
+                await self._tell_lost()
+                seconds = LOOK_SECONDS
+            except BlixardError as error:
+                _log.warning("cannot look after the standby copies here", error=str(error))
+                seconds = RETRY_SECONDS
+            with suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    await self._bell.wait()
+
+    async def _remove_others(self) -> None:
+        store = self._ports.standbys
+        others = [uuid for uuid in await store.uuids() if not self._holds(uuid)]
+        if others:
+            # Never remove a replica based on a state that is still replaying.
+            await self._catch_up()
+        for uuid in others:
+            if not self._holds(uuid):
+                _log.info("removes a standby copy", uuid=uuid)
+                await store.remove(uuid, unless=partial(self._holds, uuid))
+
+    async def _tell_lost(self) -> None:
+        node, state = self._ports.node, self._ports.state()
+        for uuid in state.holdings.get(node, ()):
+            vm = state.vms[uuid]
+            if (replica := vm.standby_on(node)) is None or not replica.is_whole:
+                continue
+            if vm.node == node and uuid not in self._ports.standbys.damaged:
+                continue  # the replica is becoming the VM's disks
+            try:
+                why = "" if await self._ports.standbys.whole(uuid) else "the copy there is gone"
+            except Damaged as error:
+                why = error.message
+            if why:
+                _log.error("a standby copy is lost", vm=vm.name, why=why)
+                lost = LoseStandby(uuid=uuid, node=node, checkpoint=replica.checkpoint, error=why)
+                await self._ports.propose(lost)

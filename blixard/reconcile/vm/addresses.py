@@ -1,0 +1,68 @@
+"""Decides which addresses a node must assign to a VM's interfaces on the `nat` network. Pure.
+
+Most interfaces get their address when they are created. This module covers the rest: addresses that
+a guest leased before the cluster managed addresses, and VMs that came from a node with another
+subnet.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import UNSET
+
+from blixard.hypervisor.contract.backend import Observation
+from blixard.model.command import ADDRESSES_LEVEL, GiveAddresses
+from blixard.model.record import NodeRecord, VmRecord
+from blixard.model.subnet import is_guests
+from blixard.model.vm import NAT_NETWORK, NicSpec
+from blixard.reconcile.vm.plan import is_off
+from blixard.scheduler.vm.addresses import drawn
+from blixard.state.cluster import ClusterState
+from blixard.state.indexes.addresses import had
+from blixard.state.vm.addresses import is_free_at
+
+
+def due(state: ClusterState, record: VmRecord, seen: Observation | None) -> GiveAddresses | None:
+    """Return the command that assigns a VM's missing addresses, or None if none can be assigned."""
+    node = state.nodes.get(record.node)
+    if state.level < ADDRESSES_LEVEL or node is None or not node.nat_subnet or record.deleting:
+        return None
+    leased = None if seen is None or is_off(seen) else seen.leased
+    taken = had(record.spec.nics)
+    found: dict[str, str] = {}
+    for nic in record.spec.nics:
+        if nic.network != NAT_NETWORK or (nic.address and is_guests(node.nat_subnet, nic.address)):
+            continue
+        address = _address(state, node, record, nic, leased, taken)
+        if address:
+            found[nic.mac] = address
+            taken |= {address}
+    if not found:
+        return None
+    return GiveAddresses(uuid=record.uuid, expect_revision=record.revision, addresses=found)
+
+
+def _address(
+    state: ClusterState,
+    node: NodeRecord,
+    record: VmRecord,
+    nic: NicSpec,
+    leased: Mapping[str, str] | None,
+    taken: set[str],
+) -> str:
+    """Return the address for one interface, or '' if none can be assigned yet.
+
+    :param leased: the guest's DHCP leases by MAC address; None while the guest is off.
+    """
+    unmanaged = nic.address is UNSET  # Predates cluster-managed addresses.
+    if unmanaged and leased is not None:
+        lease = leased.get(nic.mac, "")
+        if not lease:
+            return ""  # The guest may be about to lease an address, or may not need one.
+        if is_guests(node.nat_subnet or "", lease) and is_free_at(
+            state, lease, record.uuid, node.name
+        ):
+            return lease
+        # Two guests with the same DHCP client identifier leased the same address.
+    return drawn(state, node, record.uuid, nic.mac, taken, nodes_own=unmanaged) or ""

@@ -1,0 +1,127 @@
+"""Checks the disks of this node's VMs after a failure and before a start, and reports damage.
+
+While damage is recorded, the VM is not replicated, so the last good replica is preserved. Only a
+start clears the report: a write to a truncated file can extend it and hide the damage from a later
+check, so a check that passes is not enough without an operator's request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import structlog
+
+from blixard.hypervisor.contract.checkpoints import Checkpoints
+from blixard.model.command import INTEGRITY_LEVEL
+from blixard.model.disk_damage import DiskDamageRecord, ReportDiskDamage
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import VmRecord
+from blixard.model.vm import VmState
+from blixard.reconcile.local_vms import Residents
+from blixard.reconcile.ports import Ports
+from blixard.state.cluster import ClusterState
+from blixard.state.vm.disk_damage import described, known_damage
+from blixard.state.vm.permits import why_busy
+
+RETRY_SECONDS = 30.0
+
+_log = structlog.get_logger(__name__)
+
+
+def disk_files(
+    state: ClusterState, vm: VmRecord, root: Path, volume_path: Callable[[str], Path]
+) -> Iterator[tuple[str, Path]]:
+    """Yield (volume name, file) for each disk of a VM. The root disk's name is ''."""
+    yield "", root
+    for disk in vm.spec.disks:
+        if (volume := state.volumes.get(disk.volume)) is not None:
+            yield volume.name, volume_path(volume.uuid)
+
+
+async def find_damage(
+    backend: Checkpoints, uuid: str, files: Iterator[tuple[str, Path]]
+) -> tuple[DiskDamageRecord, ...]:
+    """Check the given disks of a VM and return the damage found.
+
+    :raises BlixardError: if a check could not run.
+    """
+    found = []
+    for volume, path in list(files):
+        if problem := await backend.check_disk(str(path), uuid=uuid):
+            found.append(DiskDamageRecord(volume=volume, problem=problem))
+    return tuple(found)
+
+
+async def report_damage(ports: Ports, vm: VmRecord, disks: tuple[DiskDamageRecord, ...]) -> None:
+    """Report the damage, unless it is already recorded or the feature level cannot record it."""
+    if disks == (vm.disk_damage or ()):
+        return
+    if disks:
+        _log.error("a VM's disk is damaged", vm=vm.name, damage=described(disks))
+    if ports.state().level >= INTEGRITY_LEVEL:
+        await ports.propose(ReportDiskDamage(uuid=vm.uuid, epoch=vm.permit_epoch, disks=disks))
+
+
+async def check_before_start(ports: Ports, vm: VmRecord) -> None:
+    """Refuse to start a guest on a damaged disk, because replication would overwrite its replica.
+
+    A VM without a replica starts in any case, since it has nothing better to start from.
+
+    :raises BlixardError: FAILED_PRECONDITION with the damage and the remedy.
+    """
+    if not vm.has_copy and not vm.disk_damage:
+        return
+    disks = await _find(ports, vm)
+    await report_damage(ports, vm, disks)
+    if disks and vm.has_copy:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{described(disks)}: blixard vm recover {vm.name} starts the VM from its replica",
+        )
+
+
+def is_suspect(vm: VmRecord) -> bool:
+    """Return whether a VM has failed, or is off and could not be replicated."""
+    if not vm.rest:
+        return False
+    return vm.state is VmState.FAILED or any(replica.error for replica in vm.kept_standbys)
+
+
+async def check_suspects(ports: Ports) -> None:
+    """Check each suspect VM once for each time that it goes off. Runs until it is cancelled."""
+    suspects = Residents(ports.node, is_suspect)
+    checked: dict[str, str] = {}
+    async for _ in ports.watch(lambda: (ports.state().vms,)):
+        while True:
+            suspects.catch_up(ports.state())
+            checked = {uuid: rest for uuid, rest in checked.items() if uuid in suspects.vms}
+            due = [vm for vm in suspects.vms.values() if checked.get(vm.uuid) != vm.rest]
+            failures = 0
+            for vm in due:
+                if await _check_suspect(ports, vm):
+                    checked[vm.uuid] = vm.rest
+                else:
+                    failures += 1
+            if not failures:
+                break
+            await asyncio.sleep(RETRY_SECONDS)
+
+
+async def _check_suspect(ports: Ports, vm: VmRecord) -> bool:
+    """Check one VM's disks. Return False if the check has to be repeated."""
+    if known_damage(vm) or why_busy(ports.state(), vm):
+        return True
+    try:
+        if disks := await _find(ports, vm):
+            await report_damage(ports, vm, disks)
+    except BlixardError as error:
+        _log.warning("cannot check the disks of a VM", vm=vm.name, error=str(error))
+        return error.code is not Code.UNAVAILABLE
+    return True
+
+
+async def _find(ports: Ports, vm: VmRecord) -> tuple[DiskDamageRecord, ...]:
+    files = disk_files(ports.state(), vm, ports.files(vm.uuid).disk, ports.volumes.path)
+    return await find_damage(ports.backend, vm.uuid, files)

@@ -1,0 +1,100 @@
+"""Builds the domain definition that a backend runs from a VM's record. Pure."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from blixard.cloud_init.network import by_dhcp
+from blixard.hypervisor.contract.backend import (
+    Cdrom,
+    Disk,
+    Domain,
+    GuestPlatform,
+    Nic,
+    Overlay,
+    Seed,
+)
+from blixard.hypervisor.host.layout import VmFiles
+from blixard.model.platform import NO_BOOT_ROM
+from blixard.model.record import VmRecord
+from blixard.model.vm import VmSpec
+from blixard.scheduler.placement.platform import cpu_at
+from blixard.state.cluster import ClusterState
+
+
+def domain(
+    record: VmRecord,
+    files: VmFiles,
+    image: Path,
+    user_data: str,
+    *,
+    disks: tuple[Disk, ...] = (),
+    cdrom: Cdrom | None = None,
+    drivers: Cdrom | None = None,
+    platform: GuestPlatform | None = None,
+) -> Domain:
+    """Return the domain for a VM with the given `files`, based on the stored image `image`.
+
+    :param user_data: in plaintext, because the guest reads the seed and has no key.
+    """
+    spec = record.spec
+    return Domain(
+        uuid=record.uuid,
+        name=record.name,
+        vcpus=spec.vcpus,
+        memory_mib=spec.memory_mib,
+        overlay=Overlay(
+            path=str(files.disk),
+            base_path=str(image),
+            base_format=record.image_format.value,
+            size_bytes=record.disk_bytes,
+        ),
+        seed=Seed(
+            path=str(files.seed),
+            hostname=spec.hostname,
+            instance_id=record.uuid,
+            user_data=user_data,
+            network_config=spec.network_config or _every_card(spec),
+        ),
+        nics=tuple(
+            Nic(mac=nic.mac, network=nic.network, address=nic.address or "", model=spec.nic_model)
+            for nic in spec.nics
+        ),
+        console_log=str(files.console_log),
+        directory=str(files.directory),
+        revision=record.config_revision,
+        firmware=spec.firmware,
+        graphics=spec.graphics,
+        max_vcpus=spec.max_vcpus,
+        max_memory_mib=spec.max_memory_mib,
+        disks=disks,
+        cdrom=cdrom,
+        platform=platform,
+        disk_bus=spec.disk_bus,
+        clock=spec.clock,
+        tpm=spec.tpm,
+        secure_boot=spec.secure_boot,
+        hyperv=spec.hyperv,
+        drivers=drivers,
+    )
+
+
+def guest_platform(record: VmRecord, state: ClusterState, node: str) -> GuestPlatform | None:
+    """Return the machine type and CPU that the guest gets if it starts on `node`."""
+    if not record.platform or (platform := state.platforms.get(record.platform)) is None:
+        return None
+    cpu = cpu_at(platform, state.nodes.get(node))
+    return GuestPlatform(
+        number=platform.number,
+        machine=platform.machine,
+        cpu=cpu,
+        nic_boot_roms=platform.nic_boot_rom != NO_BOOT_ROM,
+    )
+
+
+def _every_card(spec: VmSpec) -> str:
+    """Return the default network-config for a VM that has none.
+
+    A single interface needs none, because the image and cloud-init bring one up automatically.
+    """
+    return by_dhcp([nic.mac for nic in spec.nics]) if len(spec.nics) > 1 else ""

@@ -1,0 +1,134 @@
+"""The control loop for a node's VMs, woken by state changes and by hypervisor events.
+
+Each VM has its own worker, which observes, plans one step, executes it and observes again. A slow
+guest therefore delays no other. The worker of an idle VM sleeps until it is woken.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+import structlog
+
+from blixard.aiokit.tasks import spawn
+from blixard.model.errors import BlixardError
+from blixard.reconcile.local_vms import Residents
+from blixard.reconcile.ports import Ports
+from blixard.reconcile.vm.permits import keep
+from blixard.reconcile.vm.worker import Worker
+from blixard.state.vm.addresses import subnet_of
+
+_log = structlog.get_logger(__name__)
+
+EVENTS_RETRY_SECONDS = 1.0
+LOOK_SECONDS = 60.0
+"""How often each VM is observed even without an event.
+
+libvirt sends no event when a definition's devices or memory change, or when a signal stops QEMU.
+"""
+
+
+class ReconcileLoop:
+    """Runs until closed. `on_failure` is called if the loop itself crashes.
+
+    `on_change` is called with the UUID of each domain for which the hypervisor sends an event.
+    """
+
+    def __init__(self, ports: Ports, *, on_failure: Callable[[BaseException], None]) -> None:
+        self._ports = ports
+        self._on_failure = on_failure
+        self._workers: dict[str, Worker] = {}
+        self._tasks: list[asyncio.Task[None]] = []
+        self.on_change: Callable[[str], None] = lambda uuid: None
+
+    def start(self) -> None:
+        """Start the loop. The backend must be open."""
+        for work in (self._follow_state(), self._follow_events(), self._look_regularly()):
+            self._tasks.append(spawn(work, name="reconcile", on_failure=self._on_failure))
+
+    async def close(self) -> None:
+        """Stop between steps. Guests are not touched."""
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await asyncio.gather(*(worker.close() for worker in self._workers.values()))
+        self._workers.clear()
+
+    async def _follow_state(self) -> None:
+        local_vms = Residents(self._ports.node)
+        all_kept = False
+        subnet = subnet_of(self._ports.state(), self._ports.node)
+        async for _ in self._ports.watch():
+            changes = local_vms.catch_up(self._ports.state())
+            updated = [change.new for change in changes if change.new is not None]
+            try:
+                keep(
+                    self._ports.permits,
+                    local_vms.vms,
+                    updated if all_kept else local_vms.vms.values(),
+                )
+                all_kept = True
+            except BlixardError as error:
+                all_kept = False
+                _log.error("not every VM has its permit", error=str(error))
+            for uuid, old, new in changes:
+                # A report does not change the revision: the VM's own worker has just made it.
+                if new is not None and (old is None or old.revision != new.revision):
+                    self._ring(uuid)
+            for uuid, _old, new in changes:
+                if new is None and (worker := self._workers.pop(uuid, None)) is not None:
+                    await worker.close()
+            if (new_subnet := subnet_of(self._ports.state(), self._ports.node)) != subnet:
+                subnet = new_subnet
+                self._ring_all()  # VMs on the nat network may need new addresses.
+
+    def ring(self, uuid: str) -> None:
+        """Wake the worker of a VM, if the VM has one."""
+        if uuid in self._workers:
+            self._workers[uuid].ring()
+
+    def _ring(self, uuid: str) -> None:
+        worker = self._workers.get(uuid)
+        if worker is None:
+            worker = self._workers[uuid] = Worker(uuid, self._ports, on_failure=self._on_failure)
+        worker.ring()
+
+    async def _follow_events(self) -> None:
+        await self._tell_strays()
+        while True:
+            try:
+                async for event in self._ports.backend.events():
+                    if event.resync:
+                        self._ring_all()
+                        continue
+                    self.on_change(event.uuid)
+                    if event.uuid in self._workers:
+                        self._workers[event.uuid].ring()
+                return
+            except BlixardError as error:
+                _log.error("the hypervisor's events were interrupted", error=str(error))
+            await asyncio.sleep(EVENTS_RETRY_SECONDS)
+            self._ring_all()  # Events may have been missed.
+
+    def _ring_all(self) -> None:
+        _log.info("looking at all VMs again")
+        for worker in self._workers.values():
+            worker.ring(urgent=True)
+
+    async def _look_regularly(self) -> None:
+        while True:
+            await asyncio.sleep(LOOK_SECONDS)
+            for worker in self._workers.values():
+                worker.ring()
+
+    async def _tell_strays(self) -> None:
+        known = self._ports.state().vms
+        try:
+            seen = await self._ports.backend.observe_all()
+        except BlixardError as error:
+            _log.warning("cannot look for VMs without a record", error=str(error))
+            return
+        for stray in seen:
+            if stray.uuid not in known:
+                _log.warning("a VM of ours without a record is left alone", uuid=stray.uuid)

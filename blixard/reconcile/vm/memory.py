@@ -1,0 +1,26 @@
+"""Checks whether a running guest has the memory size that its spec requests. Pure."""
+
+from __future__ import annotations
+
+from blixard.hypervisor.contract.backend import DomainState, Observation
+from blixard.model.record import VmRecord
+
+
+def behind(record: VmRecord, seen: Observation) -> str:
+    """Return a status message if the guest's memory has not reached the requested size, or ''.
+
+    The guest is not expected to exceed the maximum that it was started with. The need for a restart
+    is reported elsewhere.
+    """
+    wanted = min(record.spec.memory_mib, seen.max_memory_mib or 0)
+    if (
+        seen.state is not DomainState.RUNNING
+        or seen.running_revision != record.config_revision
+        or not record.spec.max_memory_mib
+        or seen.memory_mib in {None, wanted}
+    ):
+        return ""
+    return (
+        f"the guest has {seen.memory_mib} MiB, not {wanted} MiB: its balloon driver has not "
+        "followed, is missing, or leaves programs what they need"
+    )

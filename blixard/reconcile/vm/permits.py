@@ -1,0 +1,47 @@
+"""Keeps a node's run permit files in line with the state. A node starts only VMs it owns."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from msgspec import UNSET
+
+from blixard.hypervisor.host.permit_files import PermitFiles
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import VmRecord
+from blixard.reconcile.ports import Ports
+from blixard.reconcile.vm.plan import Step
+
+UNDER_PERMIT = {Step.START, Step.RESUME, Step.REVERT}
+"""The steps that make a guest run, and therefore require the run permit."""
+
+
+def keep(files: PermitFiles, vms: Mapping[str, VmRecord], changed: Iterable[VmRecord]) -> None:
+    """Write the run permits for a node's `vms`, keyed by UUID, and remove all other permits.
+
+    The permit of a migrating VM is written and removed by its migration instead.
+
+    :param changed: the VMs that have changed since the last successful call.
+    :raises BlixardError: UNAVAILABLE if the files cannot be updated now.
+    """
+    epochs = files.epochs
+    if epochs.keys() != vms.keys():
+        for uuid in epochs.keys() - vms.keys():
+            files.withdraw(uuid)
+        changed = (*changed, *(vms[uuid] for uuid in vms.keys() - epochs.keys()))
+    for vm in changed:
+        if vm.moving is UNSET:
+            files.grant(vm.uuid, vm.permit_epoch)
+    files.enforce()
+
+
+def require_permit(ports: Ports, uuid: str) -> None:
+    """Check that this node owns the VM and write its permit. Call right before running a guest.
+
+    :raises BlixardError: CONFLICT if this node may no longer start the VM, and UNAVAILABLE if the
+        permit cannot be written.
+    """
+    vm = ports.state().vms.get(uuid)
+    if vm is None or vm.node != ports.node or vm.moving is not UNSET:
+        raise BlixardError(Code.CONFLICT, f"node {ports.node} has no permit to run VM {uuid} now")
+    ports.permits.grant(uuid, vm.permit_epoch)

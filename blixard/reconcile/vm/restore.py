@@ -1,0 +1,41 @@
+"""The first step of a VM that is restored from a backup: moving its staged files into place."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from msgspec import UNSET
+
+from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.disks.staging import Staging
+from blixard.hypervisor.host.files import translate_os_error
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import VmRecord
+from blixard.model.vm_backup_commands import VmRestored
+from blixard.reconcile.ports import Ports
+
+
+async def take_files(ports: Ports, record: VmRecord) -> None:
+    """Replace the VM's files and propose `VmRestored`. Safe to repeat after a crash.
+
+    :raises BlixardError: FAILED_PRECONDITION if the staged files are gone. The old files then stay.
+    """
+    how, files = record.restoring, ports.files(record.uuid)
+    assert how is not UNSET
+    staging = Staging(files.directory.parent, how.id)
+    try:
+        if await in_thread(staging.is_waiting):
+            await ports.backend.undefine(record.uuid, str(files.directory))
+            await in_thread(partial(staging.hand_over, files))
+        complete = await in_thread(partial(staging.was_handed_over, files))
+    except OSError as error:
+        raise translate_os_error(error, "putting the restored files in place") from error
+    if not complete and not record.deleting:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"the restored files in {staging.files.directory} are gone: delete {record.name}, and "
+            "restore it again",
+        )
+    for uuid in how.volumes:
+        await ports.volumes.discard(uuid)
+    await ports.propose(VmRestored(uuid=record.uuid))

@@ -1,0 +1,91 @@
+"""Reverts a VM to a snapshot exactly once, using two power generations.
+
+First the worker marks the domain with the request's generation and reports that. The revert then
+replaces the definition, which removes the mark. After a crash, if the first generation is reported,
+the mark shows whether the revert has happened. The revert is therefore never repeated, which would
+discard the guest's work since.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from blixard.hypervisor.contract.backend import Backend, Observation
+from blixard.model.record import VmRecord, VmReport
+from blixard.model.snapshot import RevertOrder
+from blixard.model.vm import Power
+from blixard.reconcile.vm.plan import Plan, Step, is_off, report
+
+
+def plan_revert(record: VmRecord, seen: Observation | None) -> Plan | None:
+    """Return the next step of a pending revert, or None if normal planning applies. Pure.
+
+    If the snapshot has no memory, the guest is off after the revert. Normal planning then applies
+    the current definition and disk size, and starts the guest.
+    """
+    order = record.reverting_to
+    if order is None or seen is None or record.deleting:
+        return None
+    bears_note = seen.reverting == record.power_generation
+    if record.report.power_generation < record.power_generation - 1:
+        if not bears_note and not seen.revision:
+            return None  # The domain was undefined externally, so it cannot be marked yet.
+        return Plan(step=Step.NOTE_REVERT if bears_note else Step.MARK_REVERT)
+    if bears_note:
+        return Plan(step=Step.REVERT)
+    if not order.memory:
+        return None
+    if record.power is Power.STOPPED and not is_off(seen):
+        return Plan(step=Step.DESTROY)
+    return Plan(step=Step.NOTE_REVERTED)
+
+
+def is_back(record: VmRecord, seen: Observation | None) -> bool:
+    """Return whether the domain has been reverted but that is not reported yet. Pure."""
+    return (
+        record.reverting_to is not None
+        and seen is not None
+        and record.report.power_generation == record.power_generation - 1
+        and seen.reverting != record.power_generation
+    )
+
+
+async def take(step: Step, backend: Backend, record: VmRecord, order: RevertOrder) -> None:
+    """Execute the step MARK_REVERT or REVERT."""
+    if step is Step.MARK_REVERT:
+        await backend.revert_note(record.uuid, record.power_generation)
+        return
+    run = None
+    if order.memory:
+        run = record.power is Power.RUNNING
+    await backend.snapshot_revert(record.uuid, order.snapshot, run=run)
+
+
+def noted(record: VmRecord, seen: Observation, console_offset: int) -> VmReport:
+    """Return the report for a marked domain. The new boot's console output begins at the offset."""
+    first = replace(
+        report(record, seen, done=False),
+        power_generation=record.power_generation - 1,
+        console_offset=console_offset,
+    )
+    return replace(first, message=f"being reverted to snapshot {_snapshot(record)}")
+
+
+def reverted(record: VmRecord, seen: Observation) -> VmReport:
+    """Return the report for a guest whose memory was restored, with the snapshot's boot
+    revision.
+    """
+    order = record.reverting_to
+    done = report(record, seen, done=True)
+    if order is None or is_off(seen):
+        return done
+    return replace(done, boot_revision=order.boot_revision)
+
+
+def gave_up(record: VmRecord, message: str) -> VmReport:
+    """Return the report for a revert that failed: the VM's state is unchanged, with the reason."""
+    return replace(record.report, power_generation=record.power_generation, message=message)
+
+
+def _snapshot(record: VmRecord) -> str:
+    return "" if record.reverting_to is None else record.reverting_to.snapshot

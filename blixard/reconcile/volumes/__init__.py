@@ -1,0 +1,1 @@
+"""The control loop that creates, grows and removes volume files."""

@@ -1,0 +1,17 @@
+"""Replicates a VM's disks to other nodes asynchronously, and stores and verifies the replicas.
+
+Start with `blixard.replication.index` (a replica's files) and `blixard.replication.wire` (the
+protocol). The rationale is in docs/decisions/064-standby-copies.md.
+
+Replicating one checkpoint proceeds as follows:
+
+1. The replica node (`blixard.replication.receiving`) reports the checkpoint that it has.
+2. The VM's node (`blixard.replication.sending`) takes a checkpoint and sends the changed blocks in
+   pieces.
+3. The replica node verifies each piece. Changes to an existing disk go to a delta file, so an
+   interrupted transfer leaves the previous complete replica intact (`blixard.replication.copy`).
+4. When all pieces are durable, the index is replaced atomically. Deltas are merged later.
+
+In a failover, `blixard.replication.store.StandbyStore.hand_over` makes a replica the VM's own
+disks.
+"""

@@ -1,0 +1,31 @@
+"""Encodes a VM's boot state (firmware variables and TPM) for replication. Every call blocks."""
+
+from __future__ import annotations
+
+import zlib
+from pathlib import Path
+
+import msgspec
+from blake3 import blake3
+
+from blixard.model.boot_state import BootState
+from blixard.replication.index import Damaged, Point
+
+
+def packed(state: BootState) -> bytes:
+    """Serialize and compress a boot state; firmware variables are mostly empty space."""
+    return zlib.compress(msgspec.msgpack.encode(state), 1)
+
+
+def digest(data: bytes) -> str:
+    """Return the digest that names a packed boot state."""
+    return blake3(data).hexdigest()
+
+
+def read(directory: Path, point: Point) -> BootState:
+    """Read a checkpoint's boot state. :raises Damaged: if it does not match its digest."""
+    path = directory / point.boot_file
+    data = path.read_bytes()
+    if digest(data) != point.boot:
+        raise Damaged(path, "has other content than was written")
+    return msgspec.msgpack.decode(zlib.decompress(data), type=BootState)

@@ -1,0 +1,101 @@
+"""The checksum of each block of a replica's disk, in a sparse file. Every function blocks.
+
+Block N has its checksum at byte ``16 * N``: the first 16 bytes of the BLAKE3 of the block, padded
+with zeros to 64 KiB. An entry of zeros, and so a hole, means that the disk has no data of its own
+there. The file therefore grows with the disk's data and not with its virtual size.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+from blake3 import blake3
+
+from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent
+from blixard.hypervisor.host.files import PRIVATE_MODE
+
+ENTRY_BYTES = 16
+_NO_ENTRY = bytes(ENTRY_BYTES)
+_ENTRIES_PER_WRITE = 1 << 16
+
+
+def checksum(block: bytes | memoryview) -> bytes:
+    """Return a block's checksum. Padding keeps it valid for a short last block if the
+    disk grows."""
+    return blake3(block).update(bytes(BLOCK_BYTES - len(block))).digest(ENTRY_BYTES)
+
+
+ZERO_BLOCK = checksum(b"")
+
+
+class Checksums:
+    """The open checksum file of one disk; it is created if it is missing.
+
+    :param image_bytes: the virtual size of the image under the disk; 0 for a volume. Only within
+        the image does a zeroed block differ from a block that was never written.
+    """
+
+    def __init__(self, path: Path, image_bytes: int) -> None:
+        self.image_bytes = image_bytes
+        self._fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, PRIVATE_MODE)
+
+    def record(self, extent: Extent, data: bytes | memoryview) -> None:
+        """Record the checksums of a block-aligned write. `data` is empty for a zero extent."""
+        first, end = _blocks(extent.offset, extent.length)
+        if not extent.zero:
+            starts = range(0, len(data), BLOCK_BYTES)
+            self._write(first, b"".join(checksum(data[at : at + BLOCK_BYTES]) for at in starts))
+            return
+        image_end = max(first, min(end, _blocks(0, self.image_bytes)[1]))
+        self._fill(first, image_end, ZERO_BLOCK)
+        for start, stop in self._allocated(image_end, end):
+            self._fill(start, stop, _NO_ENTRY)
+
+    def read(self, offset: int, length: int) -> dict[int, bytes]:
+        """Return the checksums in this range of the disk, by block offset."""
+        found = {}
+        for start, stop in self._allocated(*_blocks(offset, length)):
+            entries = os.pread(self._fd, (stop - start) * ENTRY_BYTES, start * ENTRY_BYTES)
+            for number, at in enumerate(range(0, len(entries), ENTRY_BYTES), start):
+                if (entry := entries[at : at + ENTRY_BYTES]) != _NO_ENTRY:
+                    found[number * BLOCK_BYTES] = entry
+        return found
+
+    def sync(self) -> None:
+        """Make the entries durable."""
+        os.fdatasync(self._fd)
+
+    def close(self) -> None:
+        """Close the file."""
+        os.close(self._fd)
+
+    def _allocated(self, first: int, end: int) -> Iterator[tuple[int, int]]:
+        """Yield the ranges of block numbers whose entries are not in a hole of the file."""
+        while first < end:
+            try:
+                data = os.lseek(self._fd, first * ENTRY_BYTES, os.SEEK_DATA)
+            except OSError as error:
+                if error.errno == errno.ENXIO:
+                    return
+                raise
+            hole = os.lseek(self._fd, data, os.SEEK_HOLE)
+            start, first = data // ENTRY_BYTES, -(-hole // ENTRY_BYTES)
+            if start < end:
+                yield start, min(first, end)
+
+    def _fill(self, first: int, end: int, entry: bytes) -> None:
+        for start in range(first, end, _ENTRIES_PER_WRITE):
+            self._write(start, entry * min(end - start, _ENTRIES_PER_WRITE))
+
+    def _write(self, first: int, entries: bytes) -> None:
+        left, at = memoryview(entries), first * ENTRY_BYTES
+        while left:
+            written = os.pwrite(self._fd, left, at)
+            left, at = left[written:], at + written
+
+
+def _blocks(offset: int, length: int) -> tuple[int, int]:
+    return offset // BLOCK_BYTES, -(-(offset + length) // BLOCK_BYTES)

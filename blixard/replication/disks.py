@@ -1,0 +1,112 @@
+"""Opens the disks of a replica and writes pieces to them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from functools import partial
+from pathlib import Path
+
+from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.contract.backend import Overlay
+from blixard.hypervisor.contract.checkpoints import Checkpoints, DiskWriter
+from blixard.hypervisor.disks.overlay import read_header
+from blixard.hypervisor.host.files import translate_os_error
+from blixard.replication.checksums import Checksums
+from blixard.replication.index import ROOT, Point, checksum_file
+from blixard.replication.pieces import Piece
+
+
+@contextmanager
+def file_errors(doing: str) -> Iterator[None]:
+    """Translate an OSError in the block into a BlixardError."""
+    try:
+        yield
+    except OSError as error:
+        raise translate_os_error(error, doing) from error
+
+
+class OpenDisks:
+    """The disks of one checkpoint, each opened on first use."""
+
+    def __init__(self, disks: Disks, point: Point, stack: AsyncExitStack) -> None:
+        self._disks = disks
+        self._point = point
+        self._stack = stack
+        self._writers: dict[str, DiskWriter] = {}
+        self._checksums: dict[str, Checksums] = {}
+
+    async def writer(self, key: str) -> DiskWriter:
+        """Return the writer of a disk, creating or growing its file if necessary."""
+        if key not in self._writers:
+            point, disks = self._point, self._disks
+            kept = point.disks[key]
+            path, base = str(disks.directory / kept.file), None
+            if key == ROOT:
+                base = Overlay(
+                    path=path,
+                    base_path=str(disks.image_path(point.image)),
+                    base_format=point.image_format,
+                    size_bytes=kept.size_bytes,
+                )
+            opened = disks.backend.write_disk(path, kept.size_bytes, base=base)
+            self._writers[key] = await self._stack.enter_async_context(opened)
+            checksums = disks.checksums(point, key)
+            self._checksums[key] = await self._stack.enter_async_context(checksums)
+        return self._writers[key]
+
+    async def write(self, piece: Piece, data: bytes | memoryview) -> None:
+        """Write a piece to its disk, and record the checksums of its blocks."""
+        writer = await self.writer(piece.disk)
+        writes = (
+            writer.zero(at.offset, at.length) if at.zero else writer.write(at.offset, part)
+            for at, part in piece.parts(data)
+        )
+        recording = in_thread(partial(_record, self._checksums[piece.disk], piece, data))
+        # Wait for all writes before the file is closed, even if one fails.
+        for result in await asyncio.gather(*writes, recording, return_exceptions=True):
+            if isinstance(result, BaseException):
+                raise result
+
+
+class Disks:
+    """The disks in one replica directory. `image_path` maps an image's SHA-256 to its file."""
+
+    def __init__(
+        self, directory: Path, backend: Checkpoints, image_path: Callable[[str], Path]
+    ) -> None:
+        self.directory = directory
+        self.backend = backend
+        self.image_path = image_path
+
+    @asynccontextmanager
+    async def opened(self, point: Point) -> AsyncIterator[OpenDisks]:
+        """Open the disks. Writes are durable when the block exits without an error."""
+        async with AsyncExitStack() as stack:
+            yield OpenDisks(self, point, stack)
+
+    @asynccontextmanager
+    async def checksums(self, point: Point, key: str) -> AsyncIterator[Checksums]:
+        """Open a disk's checksums. They are durable when the block exits without an error."""
+
+        def open_file() -> Checksums:
+            path = self.directory / checksum_file(point.disks[key].file)
+            return Checksums(path, self._image_bytes(point) if key == ROOT else 0)
+
+        checksums = await in_thread(open_file, undo=Checksums.close)
+        try:
+            yield checksums
+            await in_thread(checksums.sync)
+        finally:
+            checksums.close()
+
+    def _image_bytes(self, point: Point) -> int:
+        path = self.image_path(point.image)
+        header = read_header(path) if point.image_format == "qcow2" else None
+        return path.stat().st_size if header is None else header.size_bytes
+
+
+def _record(checksums: Checksums, piece: Piece, data: bytes | memoryview) -> None:
+    for extent, part in piece.parts(data):
+        checksums.record(extent, part)

@@ -1,0 +1,59 @@
+"""Stores the known integrity of a replica in a file beside the index.
+
+The index keeps the format of version 0.10.0. That version deletes this file and the checksum files
+when it opens a replica, so they cannot become stale during a downgrade. Every function blocks.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from blixard.hypervisor.host.files import write_private
+from blixard.model.base import Value
+from blixard.replication.index import HEALTH_FILE
+
+
+class Stamp(NamedTuple):
+    """The length and modification time of a file."""
+
+    size: int
+    mtime_ns: int
+
+
+class Health(Value, frozen=True):
+    """The default value describes a replica that was never verified.
+
+    :param stamps: each disk file as Blixard last left it, by file name.
+    :param covered: the disk files that have a checksum for each of their blocks.
+    :param verified_at: when the last scrub ended, in Unix seconds; 0 requests a scrub now.
+    :param position: the disk file and the offset at which a scrub in progress continues.
+    :param damage: the name of a damaged file and what is wrong with it.
+    """
+
+    stamps: dict[str, Stamp] = {}
+    covered: frozenset[str] = frozenset()
+    verified_at: float = 0.0
+    position: tuple[str, int] | None = None
+    damage: tuple[str, str] | None = None
+
+
+def stamp(path: Path) -> Stamp:
+    """Return the current stamp of a file."""
+    found = path.stat()
+    return Stamp(found.st_size, found.st_mtime_ns)
+
+
+def read(directory: Path) -> Health:
+    """Read the record. Losing it only causes a new scrub, because it holds no guest data."""
+    try:
+        return msgspec.msgpack.decode((directory / HEALTH_FILE).read_bytes(), type=Health)
+    except (FileNotFoundError, msgspec.DecodeError, UnicodeError):
+        return Health()
+
+
+def write(directory: Path, health: Health) -> None:
+    """Replace the record durably."""
+    write_private(directory / HEALTH_FILE, msgspec.msgpack.encode(health))

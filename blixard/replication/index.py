@@ -1,0 +1,192 @@
+"""Describes a VM's replica in one small index file, which is replaced atomically.
+
+::
+
+    <data>/standby/<uuid>/
+      index
+      index-<digest>         empty; its name is the checksum of the index
+      disk-<random>.qcow2    a disk, in the same format as the VM's own file
+      delta-<random>         pieces that have not been merged into the disks yet
+      boot-<digest>          firmware variables and TPM state
+      sums-<random>          a disk's block checksums, see `blixard.replication.checksums`
+      health                 verification results, see `blixard.replication.health`
+
+The complete replica is the disks with the deltas applied in order. Applying a delta is idempotent.
+Files that the index does not refer to are garbage. Every function blocks.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+from blake3 import blake3
+
+from blixard.hypervisor.contract.checkpoints import Extent
+from blixard.hypervisor.host.files import PRIVATE_MODE, fsync_path, write_private
+from blixard.model.base import Value
+from blixard.model.errors import BlixardError, Code
+from blixard.model.standby import DAMAGED
+
+ROOT = "root"
+"""The key of the root disk. The key of a volume is its UUID."""
+HEALTH_FILE = "health"
+_NAME = "index"
+
+
+class Damaged(BlixardError):
+    """A file of a replica is missing or corrupt."""
+
+    def __init__(self, path: Path, why: str) -> None:
+        super().__init__(Code.FAILED_PRECONDITION, f"{DAMAGED}: {path} {why}")
+        self.path = path
+        self.why = why
+
+
+def checksum_file(disk_file: str) -> str:
+    """Return the name of the checksum file of a disk file."""
+    return f"sums-{disk_file.removeprefix('disk-').removesuffix('.qcow2')}"
+
+
+class Kept(Value, frozen=True):
+    """A stored disk: its file name and virtual size."""
+
+    file: str
+    size_bytes: int
+
+
+class Delta(Value, frozen=True):
+    """A file of pieces, of which the first `length` bytes are valid."""
+
+    file: str
+    length: int = 0
+
+
+class Point(Value, frozen=True):
+    """A VM at one checkpoint, which was taken under the run permit of `epoch`.
+
+    :param image: the SHA-256 of the root disk's base image.
+    :param boot: the digest of the boot state.
+    """
+
+    checkpoint: str
+    taken_at_ms: int
+    epoch: int
+    quiesced: bool
+    image: str
+    image_format: str
+    boot: str
+    disks: dict[str, Kept]
+
+    @property
+    def volumes(self) -> tuple[str, ...]:
+        """The UUIDs of its volumes, sorted."""
+        return tuple(sorted(self.disks.keys() - {ROOT}))
+
+    @property
+    def boot_file(self) -> str:
+        """The name of the file with its boot state."""
+        return f"boot-{self.boot}"
+
+    @property
+    def files(self) -> set[str]:
+        """The names of its disks' files."""
+        return {disk.file for disk in self.disks.values()}
+
+
+class Arriving(Value, frozen=True):
+    """A partly received checkpoint. `owed` has the missing extents, by disk key.
+
+    Data for a disk of the complete replica is in `delta`. Data for new disks is in their files.
+    """
+
+    point: Point
+    delta: Delta
+    owed: dict[str, list[Extent]]
+
+
+class Index(Value, frozen=True):
+    """The contents of a replica: the complete checkpoint, its deltas, and any partial checkpoint.
+
+    `sealed` is set when a failover claims the replica: senders with that epoch or an older one may
+    no longer write. `handed` means that all files have become the VM's own.
+    """
+
+    whole: Point | None = None
+    deltas: tuple[Delta, ...] = ()
+    arriving: Arriving | None = None
+    sealed: int | None = None
+    handed: bool = False
+
+    @property
+    def newest(self) -> Point | None:
+        """The checkpoint from which a sender continues."""
+        return self.whole if self.arriving is None else self.arriving.point
+
+    @property
+    def disk_files(self) -> set[str]:
+        """The disk file names of the complete and the partly received checkpoint."""
+        return {name for point in (self.whole, self.newest) if point for name in point.files}
+
+    @property
+    def files(self) -> set[str]:
+        """The names of all files that the replica requires."""
+        names = {_NAME, *(delta.file for delta in self.deltas)}
+        if self.arriving is not None and self.arriving.delta.length:
+            names.add(self.arriving.delta.file)
+        for point in (self.whole, self.newest):
+            if point is not None:
+                names |= {*point.files, point.boot_file}
+        return names
+
+
+def read(directory: Path) -> Index:
+    """Read the index; a missing index is empty. :raises Damaged: if it cannot be decoded."""
+    try:
+        return msgspec.msgpack.decode((directory / _NAME).read_bytes(), type=Index)
+    except FileNotFoundError:
+        return Index()
+    except (msgspec.DecodeError, UnicodeError) as error:
+        raise Damaged(directory / _NAME, f"cannot be read: {error}") from error
+
+
+def verify(directory: Path) -> None:
+    """Compare the index with its checksum; version 0.10.0 wrote none. :raises Damaged:"""
+    path, markers = directory / _NAME, _markers(directory)
+    if markers and path.exists() and _marker(path.read_bytes()) not in markers:
+        raise Damaged(path, "has other content than was written")
+
+
+def write(directory: Path, index: Index) -> None:
+    """Replace the index durably, then remove the files that it does not refer to."""
+    path, content = directory / _NAME, msgspec.msgpack.encode(index)
+    # Both versions have a checksum before the rename, so that a crash leaves a valid pair.
+    if not _markers(directory) and path.exists():
+        (directory / _marker(path.read_bytes())).touch(PRIVATE_MODE)
+    (directory / _marker(content)).touch(PRIVATE_MODE)
+    fsync_path(directory)
+    write_private(path, content)
+    tidy(directory, index)
+
+
+def tidy(directory: Path, index: Index) -> None:
+    """Remove the files that the index does not refer to, except checksums and health data."""
+    used = index.files | {HEALTH_FILE, *map(checksum_file, index.disk_files)}
+    used.add(_marker(msgspec.msgpack.encode(index)))
+    for path in directory.iterdir():
+        if path.name not in used:
+            path.unlink()
+
+
+def forget(directory: Path) -> None:
+    """Remove the index durably, so that a partly deleted replica cannot appear complete."""
+    (directory / _NAME).unlink(missing_ok=True)
+    fsync_path(directory)
+
+
+def _marker(content: bytes) -> str:
+    return f"{_NAME}-{blake3(content).hexdigest(16)}"
+
+
+def _markers(directory: Path) -> set[str]:
+    return {path.name for path in directory.glob(f"{_NAME}-*")}

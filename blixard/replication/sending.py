@@ -1,0 +1,192 @@
+"""Sends one checkpoint of a VM to one replica node."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.tasks import spawn
+from blixard.hypervisor.contract.checkpoints import Checkpoints, DiskReader, Extent, Reading, Signal
+from blixard.hypervisor.disks import extents
+from blixard.model.errors import BlixardError, Code
+from blixard.model.quiesce import Quiesce
+from blixard.model.record import VmRecord
+from blixard.replication import boot, pieces
+from blixard.replication.index import ROOT, Kept, Point
+from blixard.replication.pieces import PIECE_BYTES, Piece
+from blixard.replication.wire import End, Has, Plan, Stored, Wire
+
+T = TypeVar("T")
+
+CHAIN_PREFIX = "standby-"
+STALL_SECONDS = 10.0
+"""Timeout for a replica node that accepts no data. Meanwhile no other job can read the disks."""
+ANSWER_SECONDS = 60.0
+"""Timeout for the replica node's first message; the node may still be merging."""
+SYNC_SECONDS = 600.0
+"""Timeout for the replica node to make the data durable. This wait blocks no other job."""
+_EXTENTS_MAX = 256
+"""Maximum extents per piece. Zero extents carry no data, so the size limit does not bound them."""
+
+
+def chain_for(holder: str) -> str:
+    """Return a replica node's checkpoint chain. Each has its own, so none delays another."""
+    return CHAIN_PREFIX + hashlib.sha256(holder.encode()).hexdigest()[:16]
+
+
+async def send(
+    wire: Wire,
+    backend: Checkpoints,
+    vm: VmRecord,
+    *,
+    now_ms: Callable[[], int],
+    heard: Callable[[Point | None, int], None],
+) -> str:
+    """Take a checkpoint and bring the replica up to date with it.
+
+    Returns the problem with freezing the guest's file systems, or '' if there was none.
+
+    :param heard: called with the node's complete checkpoint and size, before and after sending.
+    :raises BlixardError: CONFLICT if another job needed the disks. The replica node keeps what it
+        received and reports the missing extents next time.
+    """
+    has, _ = await wire.expect(Has, patience=ANSWER_SECONDS)
+    of_use = has.whole is not None and has.whole.image == vm.image_sha256
+    heard(has.whole if of_use else None, has.size_bytes)
+    since = "" if has.newest is None else has.newest.checkpoint
+    chain, quiesce = chain_for(wire.peer), vm.spec.quiesce_replicas is Quiesce.AUTO
+    answer = _beside(wire.expect(Stored, patience=None))
+    try:
+        while True:
+            began_ms = now_ms()  # the checkpoint has every write acknowledged by now
+            async with backend.checkpoint(
+                vm.uuid, chain=chain, since=since, quiesce=quiesce
+            ) as read:
+                disks = {
+                    ROOT: read.root,
+                    **{Path(path).stem: reader for path, reader in read.volumes.items()},
+                }
+                if since and not _builds_on(has.newest, vm, disks):
+                    since = ""
+                    continue
+                plan, state = await in_thread(partial(_planned, has, vm, read, disks, began_ms))
+                await _unless_ended(_send_all(wire, plan, state, disks), answer, read.wanted)
+            break
+        done, _ = await asyncio.wait([answer], timeout=SYNC_SECONDS)
+        if not done:
+            raise BlixardError(Code.UNAVAILABLE, f"{wire.peer} does not say that it has the copy")
+        heard(plan.point, answer.result()[0].size_bytes)
+    finally:
+        await _end(answer)
+    if quiesce and not read.quiesced:
+        return f"not quiesced: {read.freeze_problem or 'the guest agent does not answer'}"
+    return read.freeze_problem
+
+
+def _builds_on(before: Point | None, vm: VmRecord, disks: Mapping[str, DiskReader]) -> bool:
+    """Return whether the replica has a base for every disk that is read incrementally."""
+    had = {} if before is None else before.disks
+    if disks[ROOT].incremental and before is not None and before.image != vm.image_sha256:
+        return False
+    return all(
+        key in had and had[key].size_bytes <= disk.size_bytes
+        for key, disk in disks.items()
+        if disk.incremental
+    )
+
+
+def _planned(
+    has: Has, vm: VmRecord, reading: Reading, disks: Mapping[str, DiskReader], now_ms: int
+) -> tuple[Plan, bytes]:
+    """Return the plan, and the boot state if the replica node lacks it."""
+    state = boot.packed(reading.boot_state)
+    point = Point(
+        checkpoint=reading.checkpoint,
+        taken_at_ms=now_ms,
+        epoch=vm.permit_epoch,
+        quiesced=reading.quiesced,
+        image=vm.image_sha256,
+        image_format=vm.image_format.value,
+        boot=boot.digest(state),
+        disks={key: Kept(file="", size_bytes=disk.size_bytes) for key, disk in disks.items()},
+    )
+    plan = Plan(
+        point=point,
+        new={key for key, disk in disks.items() if not disk.incremental},
+        extents={key: extents.to_read(has.owed.get(key, ()), disk) for key, disk in disks.items()},
+    )
+    return plan, b"" if has.newest is not None and has.newest.boot == point.boot else state
+
+
+async def _unless_ended(
+    work: Coroutine[Any, Any, None], answer: asyncio.Future[Any], wanted: Signal
+) -> None:
+    """Run `work` until it ends, the replica node fails, or another job needs the disks."""
+    sending, asked = _beside(work), _beside(wanted.wait())
+    try:
+        await asyncio.wait([sending, answer, asked], return_when=asyncio.FIRST_COMPLETED)
+        if answer.done():
+            answer.result()
+        elif sending.done():
+            sending.result()
+        else:
+            raise BlixardError(Code.CONFLICT, "the VM's disks were needed for something else")
+    finally:
+        await _end(sending, asked)
+
+
+async def _send_all(wire: Wire, plan: Plan, state: bytes, disks: Mapping[str, DiskReader]) -> None:
+    """Send the plan and all pieces, reading each piece while the previous piece is sent."""
+    await wire.send(plan, state, patience=STALL_SECONDS)
+    ready: tuple[Piece, bytes] | None = None
+    for key, parts in plan.extents.items():
+        for batch in _batches(parts):
+            following = _beside(_piece(key, disks[key], batch))
+            try:
+                if ready is not None:
+                    await wire.send(*ready, patience=STALL_SECONDS)
+                ready = await following
+            finally:
+                await _end(following)
+    if ready is not None:
+        await wire.send(*ready, patience=STALL_SECONDS)
+    await wire.send(End(), patience=STALL_SECONDS)
+
+
+def _batches(parts: Iterable[Extent]) -> Iterator[list[Extent]]:
+    """Group extents into batches that each fit into a piece."""
+    batch: list[Extent] = []
+    room = PIECE_BYTES
+    for extent in extents.reads(parts, PIECE_BYTES):
+        needs = 0 if extent.zero else extent.length
+        if needs > room or len(batch) == _EXTENTS_MAX:
+            yield batch
+            batch, room = [], PIECE_BYTES
+        batch.append(extent)
+        room -= needs
+    if batch:
+        yield batch
+
+
+async def _piece(key: str, disk: DiskReader, batch: list[Extent]) -> tuple[Piece, bytes]:
+    async def read(extent: Extent) -> tuple[Extent, bytes]:
+        return extent, b"" if extent.zero else await disk.read(extent.offset, extent.length)
+
+    return await in_thread(partial(pieces.made_of, key, await asyncio.gather(*map(read, batch))))
+
+
+def _beside(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    """Start a task. The caller must retrieve its result or cancel it."""
+    return spawn(work, name="standby copy", on_failure=lambda error: None)
+
+
+async def _end(*tasks: asyncio.Future[Any]) -> None:
+    """Cancel the tasks and wait for them, ignoring their results."""
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)

@@ -1,0 +1,157 @@
+"""Computes when a scheduled backup of a VM is due. Pure.
+
+A backup is due at the first scheduled time after the VM's last backup. One backup covers all missed
+times: a node that was off for a week takes a single backup.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from datetime import datetime, time, timedelta, tzinfo
+from typing import NamedTuple
+
+from msgspec import UNSET
+
+from blixard.model.cluster import CLOCKS_DIFFER_MS
+from blixard.model.record import VmRecord
+from blixard.model.schedule import RunRecord, RunState, ScheduledVm, ScheduleRecord
+from blixard.model.times_of_day import WEEKDAYS
+from blixard.model.vm import VmState
+from blixard.state.backup.schedules import covered, run_of
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import why_unknown
+
+Zones = Callable[[str], tzinfo]
+
+RETRY_SECONDS = (5, 30, 120, 600, 1800, 3600)
+"""Delay before the retry after the first failure, the second failure, and so on."""
+PATIENCE_MS = 6 * 3600 * 1000
+"""A backup is overdue this long after its due time, or at the next scheduled time if sooner."""
+
+
+class Turn(NamedTuple):
+    """A backup that is due at `owed_ms` and that the node may start from `from_ms` on."""
+
+    owed_ms: int
+    from_ms: int
+    schedule: ScheduleRecord
+    vm: VmRecord
+    number: int
+
+
+def next_turn(schedule: ScheduleRecord, after_ms: int, zone: tzinfo) -> int:
+    """Return the first scheduled time after `after_ms`.
+
+    A time of day that daylight saving time skips is delayed by the length of the jump. A time that
+    occurs twice counts at its first occurrence.
+    """
+    spec = schedule.spec
+    if every_ms := spec.every_seconds * 1000:
+        return schedule.since_ms + ((after_ms - schedule.since_ms) // every_ms + 1) * every_ms
+    today = datetime.fromtimestamp(after_ms // 1000, zone).date()
+    turns: list[int] = []
+    # Start at yesterday, whose skipped time may be delayed into today. Continue for one day past
+    # the first match, because the next day's time may come before a delayed time.
+    for day in (today + timedelta(days) for days in range(-1, 9)):
+        was_found = bool(turns)
+        if not spec.weekdays or WEEKDAYS[day.weekday()] in spec.weekdays:
+            moments = (datetime.combine(day, time.fromisoformat(at), zone) for at in spec.at)
+            turns += (ms for moment in moments if (ms := int(moment.timestamp()) * 1000) > after_ms)
+        if was_found:
+            break
+    return min(turns)
+
+
+def owed_ms(
+    schedule: ScheduleRecord, vm: VmRecord, run: RunRecord | None, now_ms: int, zone: tzinfo
+) -> int:
+    """Return the first scheduled time, past or future, for which the VM has no backup.
+
+    A timestamp in the future means that the writer's or the reader's clock is wrong. The age of the
+    last backup is then unknown, so a backup is due now.
+    """
+    if run is None:
+        after_ms = max(schedule.since_ms, vm.created_at_ms) - 1
+    elif run.backup:
+        after_ms = run.backup_ms
+        if not _in_future(schedule.since_ms, now_ms):
+            after_ms = max(after_ms, schedule.since_ms - 1)
+    else:
+        return min(now_ms, max(run.first_ms, schedule.since_ms))
+    return now_ms if _in_future(after_ms, now_ms) else next_turn(schedule, after_ms, zone)
+
+
+def retry_ms(schedule: ScheduleRecord, run: RunRecord | None, now_ms: int, zone: tzinfo) -> int:
+    """Return when to retry a failure, at the next scheduled time at the latest; 0 for no wait."""
+    if run is None or not run.failures or _in_future(run.ended_ms, now_ms):
+        return 0
+    if run.ended_ms < schedule.since_ms <= now_ms:  # the schedule was edited, perhaps fixed
+        return 0
+    seconds = RETRY_SECONDS[min(run.failures, len(RETRY_SECONDS)) - 1]
+    return min(run.ended_ms + seconds * 1000, next_turn(schedule, run.ended_ms, zone))
+
+
+def turns_on(state: ClusterState, node: str, now_ms: int, zones: Zones) -> list[Turn]:
+    """Return each schedule's next backup for each VM of a node, earliest due time first.
+
+    Omits running backups, paused schedules, and VMs that are migrating or being created.
+    """
+    found = []
+    vms = [vm for vm in state.vms_on(node) if _readable(vm)]
+    for schedule in state.schedules.values():
+        zone = zones(schedule.spec.time_zone)
+        for vm in () if schedule.spec.paused else filter(schedule.covers, vms):
+            run = run_of(state, schedule.name, vm.uuid)
+            if run is None or run.ended_ms:
+                owed = owed_ms(schedule, vm, run, now_ms, zone)
+                start = max(owed, retry_ms(schedule, run, now_ms, zone))
+                found.append(Turn(owed, start, schedule, vm, 1 if run is None else run.number + 1))
+    return sorted(found, key=lambda turn: (turn.owed_ms, turn.vm.name, turn.schedule.name))
+
+
+def standing(
+    state: ClusterState, schedule: ScheduleRecord, now_ms: int, zone: tzinfo
+) -> Iterator[ScheduledVm]:
+    """Yield the schedule's status for each of its VMs, and for listed names that match no VM."""
+    vms = covered(state, schedule)
+    yield from (_standing(state, schedule, vm, now_ms, zone) for vm in vms)
+    for name in set(schedule.spec.vms) - {vm.name for vm in vms}:
+        yield ScheduledVm(name=name, state=RunState.MISSING, message=f"there is no VM {name}")
+
+
+def _standing(
+    state: ClusterState, schedule: ScheduleRecord, vm: VmRecord, now_ms: int, zone: tzinfo
+) -> ScheduledVm:
+    run, paused = run_of(state, schedule.name, vm.uuid), schedule.spec.paused
+    owed = 0 if paused else owed_ms(schedule, vm, run, now_ms, zone)
+    late, away = 0 < owed <= now_ms, why_unknown(state, vm.node)
+    if run is not None and not run.ended_ms and run.node == vm.node and not away:
+        run_state = RunState.RUNNING
+    elif paused:
+        run_state = RunState.PAUSED
+    elif run is not None and run.failures:
+        run_state = RunState.FAILED
+    else:
+        run_state = RunState.DUE if late else RunState.WAITING
+    retry = retry_ms(schedule, run, now_ms, zone) if run_state is RunState.FAILED else 0
+    return ScheduledVm(
+        name=vm.name,
+        node=vm.node,
+        state=run_state,
+        overdue=late and now_ms >= min(owed + PATIENCE_MS, next_turn(schedule, owed, zone)),
+        due_at_ms=owed,
+        backup="" if run is None else run.backup,
+        backup_at_ms=0 if run is None else run.backup_ms,
+        tried_at_ms=0 if run is None else run.began_ms,
+        retry_at_ms=retry and max(retry, owed),
+        failures=0 if run is None else run.failures,
+        message=(late and away) or ("" if run is None else run.message),
+    )
+
+
+def _readable(vm: VmRecord) -> bool:
+    return vm.moving is UNSET and vm.state is not VmState.CREATING
+
+
+def _in_future(then_ms: int, now_ms: int) -> bool:
+    return then_ms > now_ms + CLOCKS_DIFFER_MS

@@ -1,0 +1,1 @@
+"""Plans operations with several migrations: drain, moving VMs back, and rebalancing."""

@@ -1,0 +1,195 @@
+"""Provides the multi-VM planning shared by drain, return and rebalance. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from msgspec import UNSET, UnsetType
+
+from blixard.model import command as c
+from blixard.model.errors import BlixardError, Code
+from blixard.model.operation import (
+    MigrationWay,
+    OperationKind,
+    OperationRecord,
+    PlannedWay,
+    PlanRecord,
+    StepRecord,
+    StepState,
+    Unmovable,
+)
+from blixard.model.record import VmRecord
+from blixard.model.sizes import format_bytes, format_mib
+from blixard.model.taken import taken
+from blixard.model.volume import MIB
+from blixard.scheduler.migration.plan import Move, choose_target, plan_move
+from blixard.scheduler.placement.filters import FORBIDDEN
+from blixard.scheduler.what_if import PLAN, with_vm_on
+from blixard.state.cluster import ClusterState
+from blixard.state.placement.capacity import load
+from blixard.state.placement.cordons import is_on
+
+AT_ONCE_MAX = 1000
+"""Upper limit for concurrent migrations. The nodes' own settings allow fewer."""
+NAMED = 10
+"""Number of items that a message names before it only counts the rest."""
+
+
+class Measured(NamedTuple):
+    """Facts from a VM's node: disk usage in bytes, and why live migration is impossible."""
+
+    bytes: int = 0
+    why_not_live: str = ""
+
+
+class Planned(NamedTuple):
+    """The command that starts a plan (None: nothing to do), and the plan's warnings.
+
+    The operation in the command has no ID yet.
+    """
+
+    body: c.BeginPlan | c.CordonNode | c.UncordonNode | None
+    warnings: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, kw_only=True)
+class Terms:
+    """Constraints and inputs for a multi-VM plan.
+
+    `measured` is keyed by VM UUID and omits VMs whose node did not respond. `barred`, also by UUID,
+    has the target nodes that policies forbid to the caller. `every` requests an explanation for
+    each rejected node, which is slow for many VMs in a large cluster.
+    """
+
+    at_once: int = AT_ONCE_MAX
+    deadline_age_ms: int = 0
+    force: bool = False
+    measured: Mapping[str, Measured] = field(default_factory=dict)
+    barred: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    every: bool = False
+
+
+def check_node(state: ClusterState, node: str) -> None:
+    """Raise BlixardError (NOT_FOUND) if there is no node of that name."""
+    if node not in state.nodes:
+        known = ", ".join(sorted(state.nodes))
+        raise BlixardError(
+            Code.NOT_FOUND, f"there is no node {node} (nodes: {known})", field="name"
+        )
+
+
+def hardest(vm: VmRecord) -> tuple[int, bool, str]:
+    """Return a sort key: the most memory first, and among equals VMs without a home node."""
+    return -taken(vm).memory_mib, vm.home is not UNSET, vm.name
+
+
+def moved(
+    state: ClusterState, vm: VmRecord, target: str, terms: Terms
+) -> tuple[StepRecord, ClusterState]:
+    """Return a VM's migration step and the resulting state. :raises BlixardError: if refused."""
+    measured = terms.measured.get(vm.uuid, Measured())
+    barred = _barred(state, vm, terms, measured.bytes)
+    if target in barred:
+        why = f"VM {vm.name} cannot go to node {target}: {barred[target]}"
+        raise BlixardError(Code.FAILED_PRECONDITION, why)
+    move = Move(
+        vm=vm.name,
+        target=target,
+        force=terms.force,
+        barred=barred,
+        # With a fixed target, affinity to the plan's other VMs must not hold this VM back: VMs
+        # that belong together leave one at a time.
+        part_of=PLAN if target else "",
+    )
+    migration = plan_move(state, move).operation
+    if migration.way is MigrationWay.LIVE and measured.why_not_live:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"VM {vm.name} cannot move while it runs: {measured.why_not_live}",
+        )
+    others = () if target or not terms.every else _elsewhere(state, vm, migration, barred)
+    step = StepRecord(
+        vm=vm.uuid,
+        name=vm.name,
+        way=PlannedWay(migration.way.value),
+        target=migration.target,
+        reason="; ".join((_why_there(state, vm, migration.target), *migration.notes, *others)),
+        barred=tuple(sorted(terms.barred.get(vm.uuid, ()))) or UNSET,
+        bytes=bytes_of(vm, terms),
+    )
+    return step, with_vm_on(state, vm, migration.target, disk_bytes=measured.bytes)
+
+
+def _barred(state: ClusterState, vm: VmRecord, terms: Terms, disk_bytes: int) -> Mapping[str, str]:
+    """Return the nodes excluded by policy or by measured disk size, with the reasons.
+
+    The cluster state contains neither of these inputs.
+    """
+    found = dict.fromkeys(terms.barred.get(vm.uuid, ()), FORBIDDEN)
+    per_mille = state.placement_rules.free_disk_per_mille
+    for node, room in state.rooms.items() if disk_bytes else ():
+        free_mib = max(0, room.free_mib - room.disk_mib * per_mille // 1000)
+        if free_mib * MIB < disk_bytes:
+            found[node] = (
+                f"its disk has {format_mib(free_mib)} for more, and the VM brings "
+                f"{format_bytes(disk_bytes)}"
+            )
+    return found
+
+
+def bytes_of(vm: VmRecord, terms: Terms) -> int | UnsetType:
+    """Return the bytes that a migration copies: disk usage, plus memory if the guest is on."""
+    measured = terms.measured.get(vm.uuid)
+    if measured is None:
+        return UNSET
+    return measured.bytes + (taken(vm).memory_mib * MIB if is_on(vm) else 0)
+
+
+def _why_there(state: ClusterState, vm: VmRecord, node: str) -> str:
+    if vm.home == node:
+        return "its home"
+    usage = load(state, node)
+    return f"{format_mib(max(0, usage.most_memory_mib - usage.memory_mib))} free there"
+
+
+def _elsewhere(
+    state: ClusterState, vm: VmRecord, migration: OperationRecord, barred: Mapping[str, str]
+) -> Iterator[str]:
+    """Yield the reasons why other nodes were rejected for a VM."""
+    chosen = choose_target(state, vm, migration.way, barred=barred, every=True)
+    for node, error in list(chosen.refusals.items())[:NAMED]:
+        yield f"not {node}: {error.message}"
+
+
+def staying(vm: VmRecord, unmovable: Unmovable, why: str) -> StepRecord:
+    """Return the step for a VM that cannot migrate: shut it down or leave it."""
+    if unmovable is Unmovable.SHUT_DOWN and is_on(vm):
+        return StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.SHUT_DOWN, reason=why)
+    leave = PlannedWay.LEAVE
+    return StepRecord(vm=vm.uuid, name=vm.name, way=leave, reason=why, state=StepState.DONE)
+
+
+def operation(
+    kind: OperationKind,
+    steps: list[StepRecord],
+    terms: Terms,
+    unmovable: Unmovable = Unmovable.LEAVE,
+) -> OperationRecord:
+    return OperationRecord(
+        id="",
+        kind=kind,
+        vm="",
+        name="",
+        source="",
+        target="",
+        way=MigrationWay.LIVE,
+        plan=PlanRecord(
+            steps=tuple(steps),
+            at_once=terms.at_once,
+            unmovable=unmovable,
+            deadline_age_ms=terms.deadline_age_ms,
+            force=terms.force,
+        ),
+    )

@@ -1,0 +1,1 @@
+"""Plans one migration and estimates its duration. Start with `plan`."""

@@ -1,0 +1,83 @@
+"""Estimates the duration of a migration from the cluster state before it starts. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from math import ceil
+from statistics import median_low
+from typing import NamedTuple
+
+from blixard.model.operation import MigrationWay, OperationRecord, OperationState
+from blixard.model.record import ImageRecord
+from blixard.model.sizes import format_bytes
+from blixard.model.taken import taken
+from blixard.model.volume import MIB
+from blixard.state.cluster import ClusterState
+from blixard.state.images.sources import sources_of
+
+SAMPLES = 5
+"""The fixed cost of a migration is estimated from this many earlier ones."""
+OVERHEAD_SECONDS_MAX = 30.0
+"""Cap on the time outside copying. A migration that took longer was waiting for something."""
+
+
+class Expected(NamedTuple):
+    """The estimated rate and total duration; 0 if unknown."""
+
+    bytes_per_second: int = 0
+    seconds: int = 0
+
+
+def memory_bytes(state: ClusterState, operation: OperationRecord) -> int:
+    """Return the maximum amount of guest memory that the migration transfers."""
+    vm = state.vms.get(operation.vm)
+    return taken(vm).memory_mib * MIB if vm and operation.way is MigrationWay.LIVE else 0
+
+
+def expected(state: ClusterState, operation: OperationRecord, total_bytes: int) -> Expected:
+    """Estimate from the latest completed migration, preferably between the same two nodes."""
+    limit = operation.mib_per_second * MIB
+    ends = {operation.source, operation.target}
+    earlier = sorted(
+        filter(_tells, state.operations.values()),
+        key=lambda old: ({old.source, old.target} == ends, old.since_ms),
+        reverse=True,
+    )
+    if not earlier:
+        return Expected(limit, -(-total_bytes // limit) if limit else 0)
+    seen = earlier[0].progress.bytes_per_second
+    rate = min(seen, limit or seen)
+    overhead = median_low(map(_overhead_seconds, earlier[:SAMPLES]))
+    return Expected(rate, ceil(total_bytes / rate + overhead))
+
+
+def _overhead_seconds(old: OperationRecord) -> float:
+    """Return the time that a completed migration spent outside copying, as in starting QEMU.
+
+    Time in the queue and failed attempts do not predict the next migration. Records from before
+    INTEGRITY_LEVEL include them, so the result is also capped.
+    """
+    took = (old.since_ms - (old.sent_at_ms or old.created_at_ms)) / 1000
+    copying = old.progress.bytes_total / old.progress.bytes_per_second
+    return min(max(0.0, took - copying), OVERHEAD_SECONDS_MAX)
+
+
+def fetched_first(state: ClusterState, operation: OperationRecord) -> tuple[str, ...]:
+    """Return a note for each image that the target must fetch first."""
+    return tuple(
+        f"{operation.target} fetches the image {image.key} first ({format_bytes(image.size_bytes)})"
+        for image in _lacking(state, operation)
+    )
+
+
+def _lacking(state: ClusterState, operation: OperationRecord) -> Iterator[ImageRecord]:
+    vm = state.vms.get(operation.vm)
+    for sha256 in dict.fromkeys(sha256 for _, sha256 in vm.images) if vm else ():
+        image = state.image_by_content(sha256)
+        if image is not None and operation.target not in sources_of(state, sha256):
+            yield image
+
+
+def _tells(old: OperationRecord) -> bool:
+    """Return whether a past migration provides a usable transfer rate."""
+    return old.state is OperationState.COMPLETED and old.progress.bytes_per_second > 0

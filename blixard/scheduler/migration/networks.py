@@ -1,0 +1,119 @@
+"""Checks the effect of a migration on a VM's networks. Pure.
+
+Networks with the same name are assumed to be the same on every node. Beyond the name, only the
+properties that a guest would notice are compared: the subnet and the MTU.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from msgspec import UNSET
+
+from blixard.model.base import Value
+from blixard.model.record import NodeRecord, VmRecord
+from blixard.model.subnet import is_guests
+from blixard.model.vm import BUILT_IN_NETWORKS, NAT_NETWORK, NicSpec
+from blixard.state.cluster import ClusterState
+from blixard.state.indexes.addresses import had
+from blixard.state.vm.addresses import is_free_at
+
+
+class Refusal(Value, frozen=True):
+    """A reason not to migrate a VM.
+
+    `forcible` is set if the migration may still work, or the guest would run with some loss.
+    """
+
+    message: str
+    forcible: bool = False
+
+
+class Verdict(Value, frozen=True):
+    """The refusals of a migration, and the notes to show in its plan and result."""
+
+    refusals: tuple[Refusal, ...] = ()
+    notes: tuple[str, ...] = ()
+
+
+def between(
+    record: VmRecord,
+    source: NodeRecord,
+    target: NodeRecord,
+    *,
+    taken: Collection[str] = (),
+    on: bool = True,
+) -> Verdict:
+    """Check the networks of a VM for a migration from `source` to `target`.
+
+    :param taken: the VM's addresses that are unavailable on the target; see `taken_at`.
+    :param on: whether the guest is on. A guest that is off has no connections and discovers its
+        networks when it boots.
+    """
+    nics = record.spec.nics
+    found = (_refusal(name, source, target) for name in dict.fromkeys(nic.network for nic in nics))
+    refusals = tuple(
+        refusal for refusal in found if refusal is not None and (on or not refusal.forcible)
+    )
+    notes = (*(_ending(nics) if on else ()), *_changing(nics, target, taken))
+    return Verdict(refusals=refusals, notes=tuple(dict.fromkeys(notes)))
+
+
+def taken_at(state: ClusterState, record: VmRecord, node: str) -> frozenset[str]:
+    """Return the VM's addresses that another VM already has on `node`.
+
+    This happens only if two nodes assigned the same address before addresses were allocated
+    cluster-wide, or if the subnet is too small for all VMs.
+    """
+    addresses = had(record.spec.nics)
+    return frozenset(
+        address for address in addresses if not is_free_at(state, address, record.uuid, node)
+    )
+
+
+def _refusal(name: str, source: NodeRecord, target: NodeRecord) -> Refusal | None:
+    if name not in target.all_networks:
+        networks = ", ".join(target.all_networks)
+        message = f"there is no network {name} on node {target.name} (networks: {networks})"
+        return Refusal(message=message)
+    if name in BUILT_IN_NETWORKS:
+        return None
+    if source.mtus is UNSET or target.mtus is UNSET or name not in source.mtus:
+        return None  # nodes of older versions do not report MTUs
+    here, there = source.mtus[name], target.mtus.get(name)
+    if there is None:
+        message = (
+            f"the bridge of network {name} was not there when blixardd started on node "
+            f"{target.name}: make it, and restart blixardd there"
+        )
+    elif there < here:
+        message = (
+            f"network {name} takes packets of {there} bytes on node {target.name} and of {here} on "
+            f"{source.name}: what the guest sends in larger ones would be lost"
+        )
+    else:
+        return None
+    return Refusal(message=message, forcible=True)
+
+
+def _ending(nics: tuple[NicSpec, ...]) -> Iterator[str]:
+    for nic in nics:
+        if nic.network in BUILT_IN_NETWORKS:
+            yield f"open connections on network {nic.network} end"
+
+
+def _changing(
+    nics: tuple[NicSpec, ...], target: NodeRecord, taken: Collection[str]
+) -> Iterator[str]:
+    for nic in nics:
+        if nic.network != NAT_NETWORK:
+            continue
+        if not nic.address:
+            yield f"the address of interface {nic.mac} may change: it is its node's own"
+        elif target.nat_subnet and not is_guests(target.nat_subnet, nic.address):
+            yield (
+                f"the address {nic.address} changes: on node {target.name}, network nat is "
+                f"{target.nat_subnet}"
+            )
+        elif nic.address in taken:
+            yield f"the address {nic.address} changes: another VM has it on node {target.name}"

@@ -1,0 +1,231 @@
+"""Selects a VM's platform (CPU baseline) and checks migration compatibility of nodes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from blixard.model.command import INTEGRITY_LEVEL, PLATFORM_LEVEL
+from blixard.model.errors import BlixardError, Code
+from blixard.model.host_cpu import HostCpu
+from blixard.model.platform import NO_BOOT_ROM, GuestCpu, Platform, PlatformWish
+from blixard.model.record import NodeRecord, VmRecord
+from blixard.scheduler.placement import cpu_baseline
+from blixard.scheduler.placement.cpu_baseline import machine_version
+from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import why_not_yet
+
+FEATURES_SHOWN = 4
+
+
+def newest(state: ClusterState) -> Platform | None:
+    """Return the newest platform that all nodes support, with the number that it would get.
+
+    Returns None if the nodes have nothing in common or some have not reported (`unheard`).
+    """
+    nodes = sorted(state.nodes.values(), key=lambda node: node.name)
+    if state.level < PLATFORM_LEVEL or not nodes or unheard(nodes):
+        return None
+    machine = cpu_baseline.common_machine(node.machines for node in nodes)
+    kinds: dict[tuple[str, str], list[HostCpu]] = {}
+    for node in nodes:
+        if node.cpu:
+            kinds.setdefault(kind_of(node), []).append(node.cpu)
+    cpus = [cpu_baseline.common_cpu(kind[0], hosts) for kind, hosts in sorted(kinds.items())]
+    if not machine or None in cpus:
+        return None
+    current = state.platform
+    return Platform(
+        number=1 if current is None else current.number + 1,
+        machine=machine,
+        cpus=tuple(cpu for cpu in cpus if cpu is not None),
+        # A ROM's size differs between distributions, and live migration needs the same size.
+        nic_boot_rom=NO_BOOT_ROM if state.level >= INTEGRITY_LEVEL else UNSET,
+    )
+
+
+def why_none(state: ClusterState) -> str:
+    """Return the reason why `newest` finds no platform."""
+    if reason := why_not_yet(state, PLATFORM_LEVEL):
+        return reason
+    if silent := unheard(state.nodes.values()):
+        return f"{', '.join(sorted(silent))} did not say yet what machine types and CPU it has"
+    return "the members have no machine type or CPU model in common"
+
+
+def unheard(nodes: Iterable[NodeRecord]) -> list[str]:
+    """Return the nodes that have not reported their machine types and CPU yet.
+
+    The reports arrive shortly after the last daemon has been upgraded.
+    """
+    return [node.name for node in nodes if not node.offer]
+
+
+def same(platform: Platform, other: Platform) -> bool:
+    """Return whether two platforms present the same hardware to guests."""
+    return replace(platform, number=other.number, created_at_ms=other.created_at_ms) == other
+
+
+def kind_of(node: NodeRecord) -> tuple[str, str]:
+    """Return the kind of CPU that guests have on a node, as in `GuestCpu.kind`."""
+    return node.accelerator, node.cpu.vendor if node.cpu else ""
+
+
+def cpu_at(platform: Platform | None, node: NodeRecord | None) -> GuestCpu | None:
+    """Return a platform's guest CPU on a node; None if guests get the host's own CPU."""
+    if platform is None or node is None:
+        return None
+    return next((cpu for cpu in platform.cpus if cpu.kind == kind_of(node)), None)
+
+
+def why_not_given(platform: Platform, node: NodeRecord) -> str:
+    """Return why a node cannot provide a platform; '' if it can."""
+    if platform.machine not in node.machines:
+        return f"its QEMU has no machine type {platform.machine}"
+    cpu = cpu_at(platform, node)
+    if cpu is None or not node.cpu:
+        return f"the platform has no CPU for {' '.join(kind_of(node)).strip()}"
+    return _lacks(cpu, node.cpu)
+
+
+def _lacks(cpu: GuestCpu, host: HostCpu) -> str:
+    if cpu.model not in host.models:
+        return f"its libvirt does not know the CPU model {cpu.model}"
+    if cpu.address_bits > host.address_bits:
+        return f"its CPU has physical addresses of {host.address_bits} bits, not {cpu.address_bits}"
+    features = sorted(set(cpu.features) - set(host.features))
+    shown, more = features[:FEATURES_SHOWN], len(features[FEATURES_SHOWN:])
+    return (
+        f"its CPU has no {', '.join(shown)}{f' and {more} more' if more else ''}" if shown else ""
+    )
+
+
+def for_new_vm(state: ClusterState, node: NodeRecord) -> tuple[int | UnsetType, Platform | None]:
+    """Return a new VM's platform number, and the platform if it is the cluster's first.
+
+    The number is UNSET on a node that cannot provide the platform, such as an older host that
+    joined later. There the VM gets the host's own CPU, as all VMs did before platforms existed.
+    """
+    current = state.platform
+    wanted = newest(state) if current is None else current
+    if wanted is None or why_not_given(wanted, node):
+        return UNSET, None
+    return wanted.number, wanted if current is None else None
+
+
+def wished(state: ClusterState, record: VmRecord, wish: PlatformWish | None) -> int | UnsetType:
+    """Return the platform number that a VM is to get: 0 for none, UNSET for no change.
+
+    :raises BlixardError: FAILED_PRECONDITION if the node or the cluster cannot provide it yet.
+    """
+    if wish is None:
+        return UNSET
+    if reason := why_not_yet(state, PLATFORM_LEVEL):
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="platform")
+    if wish is PlatformWish.HOST:
+        return 0 if record.platform else UNSET
+    current = state.platform
+    if current is None:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            "the cluster has no platform yet: say 'blixard cluster platform --raise'",
+            field="platform",
+        )
+    if record.platform == current.number:
+        return UNSET
+    if why := why_not_given(current, state.nodes[record.node]):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"node {record.node} cannot give platform {current.number}: {why}",
+            field="platform",
+        )
+    return current.number
+
+
+def why_not_started(record: VmRecord, target: NodeRecord, platforms: Mapping[int, Platform]) -> str:
+    """Return why a stopped VM could not start on `target`; '' if it can.
+
+    The CPU may differ on the target, because a booting guest detects its CPU.
+    """
+    platform = platforms.get(record.platform or 0)
+    if platform is None or platform.machine in target.machines:
+        return ""
+    if not target.offer:
+        return f"machine: {target.name} has not said yet what its guests can have"
+    return (
+        f"machine: QEMU of {target.name} has no machine type {platform.machine}, that of platform "
+        f"{platform.number}: upgrade it, or have the VM take up one that both have, by blixard "
+        f"cluster platform --raise and blixard vm update {record.name} --platform current"
+    )
+
+
+def why_not_between(
+    record: VmRecord,
+    source: NodeRecord,
+    target: NodeRecord,
+    platforms: Mapping[int, Platform],
+) -> str:
+    """Return why a VM cannot be live-migrated between two nodes; '' if it can.
+
+    The message starts with the field: ``machine``, ``cpu`` or ``accelerator``. The QEMU version is
+    irrelevant, because a versioned machine type is identical in every QEMU that has it.
+    """
+    if silent := unheard((source, target)):
+        return f"cpu: {silent[0]} has not said yet what its guests can have"
+    if why := why_not_started(record, target, platforms):
+        return why
+    if source.accelerator != target.accelerator:
+        return (
+            f"accelerator: guests run on {source.accelerator} at {source.name}, and on "
+            f"{target.accelerator} at {target.name}: use --offline"
+        )
+    return _other_machine(record, source, target) or _other_cpu(record, source, target, platforms)
+
+
+def _other_machine(record: VmRecord, source: NodeRecord, target: NodeRecord) -> str:
+    """Check the machine types that the guest runs with now and would start with next.
+
+    Without a platform, the type is whichever was newest on the node when the VM was defined.
+    """
+    running = {record.report.machine} if record.report.machine else set()
+    needed = running if running and record.platform else running | set(source.machines)
+    missing = sorted(needed - set(target.machines), key=machine_version)
+    if not missing:
+        return ""
+    return (
+        f"machine: {record.name} may have machine type {missing[-1]}, which QEMU of {target.name} "
+        "does not have: use --offline"
+    )
+
+
+def _other_cpu(
+    record: VmRecord,
+    source: NodeRecord,
+    target: NodeRecord,
+    platforms: Mapping[int, Platform],
+) -> str:
+    """Check the CPU of the platform that the guest was started with."""
+    assert source.cpu
+    assert target.cpu
+    cpu = cpu_at(platforms.get(record.report.platform or 0), source)
+    if cpu is None or _lacks(cpu, source.cpu):  # the guest has the host's own CPU
+        if _seen(source.cpu) == _seen(target.cpu):
+            return ""
+        return (
+            f"cpu: {record.name} has the CPU of its host, and that of {target.name} is another: "
+            f"use --offline, or blixard vm update {record.name} --platform current and a restart"
+        )
+    if kind_of(source) != kind_of(target):
+        return (
+            f"cpu: {source.name} has one of {source.cpu.vendor}, {target.name} one of "
+            f"{target.cpu.vendor}: use --offline"
+        )
+    lacks = _lacks(cpu, target.cpu)
+    return f"cpu: {target.name} cannot run {record.name}, {lacks}: use --offline" if lacks else ""
+
+
+def _seen(cpu: HostCpu) -> HostCpu:
+    """Return the guest-visible properties of a host CPU, without libvirt's model description."""
+    return replace(cpu, model="", added=(), missing=(), models=())

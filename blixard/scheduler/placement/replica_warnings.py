@@ -1,0 +1,84 @@
+"""Builds warnings about the effect of a cordon, migration or node removal on replicas. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from blixard.model.command import INTEGRITY_LEVEL
+from blixard.model.operation import StepRecord
+from blixard.model.record import VmRecord
+from blixard.state.cluster import ClusterState
+from blixard.state.replication.last_copies import last_copies, replicated_on
+
+NAMES_MAX = 10
+"""A warning names this many VMs and counts the rest."""
+
+
+def named(names: Iterable[str]) -> str:
+    """List VMs by name, up to `NAMES_MAX`, followed by the number of remaining VMs."""
+    ordered = sorted(names)
+    more = len(ordered) - NAMES_MAX
+    shown = ", ".join(ordered[:NAMES_MAX]) + (f" and {more} more" if more > 0 else "")
+    return f"VM{'s' if len(ordered) > 1 else ''} {shown}"
+
+
+def on_cordon(state: ClusterState, node: str) -> Iterator[str]:
+    """Yield warnings about the replicas that stay on a cordoned or drained node."""
+    if vms := replicated_on(state, node):
+        yield (
+            f"node {node} keeps its replicas of {named(vm.name for vm in vms)}. A failover to it "
+            f"{_needs(state)} while it is cordoned, and is impossible while its host is down"
+        )
+    if last := last_copies(state, node):
+        yield f"node {node} may have the last copy of {named(last)}: keep its disks"
+
+
+def on_removal(state: ClusterState, node: str) -> Iterator[str]:
+    """Yield warnings about the VMs that lose a replica when a node leaves the cluster."""
+    if last := last_copies(state, node):
+        yield f"node {node} may have had the last copy of {named(last)}"
+    vms = [vm for vm in replicated_on(state, node) if vm.name not in last]
+    if bare := [vm.name for vm in vms if _is_only_replica(vm, node)]:
+        yield f"no replica of {named(bare)} is left until another node has received the disks"
+    if others := [vm.name for vm in vms if not _is_only_replica(vm, node)]:
+        yield f"the replicas of {named(others)} on node {node} are dropped; other nodes have more"
+
+
+def on_migration(vm: VmRecord, target: str) -> Iterator[str]:
+    """Yield a warning if the migration target stores a replica of the same VM."""
+    if has_replica_on(vm, target):
+        left = "no replica" if _is_only_replica(vm, target) else "one replica fewer"
+        yield (
+            f"the migration drops the replica on node {target}: VM {vm.name} has {left} until "
+            "another node has received its disks"
+        )
+
+
+def on_plan(state: ClusterState, steps: Iterable[StepRecord]) -> Iterator[str]:
+    """Like `on_migration`, with one warning for all steps of a plan."""
+    if names := [step.name for step in steps if has_replica_on(state.vms[step.vm], step.target)]:
+        yield (
+            f"the target of {named(names)} stores the VM's replica. The migration drops that "
+            "replica, and all disks are replicated again"
+        )
+
+
+def cordoned_replicas(state: ClusterState, vm: VmRecord) -> Iterator[str]:
+    """Yield a status note for each replica that a failover without force would not use."""
+    for replica in vm.kept_standbys:
+        if replica.is_whole and replica.node != vm.node and replica.node in state.cordons:
+            yield f"node {replica.node} is cordoned: a failover to it {_needs(state)}"
+
+
+def has_replica_on(vm: VmRecord, node: str) -> bool:
+    """Return whether the node stores a complete replica of the VM."""
+    replica = vm.standby_on(node)
+    return replica is not None and replica.is_whole
+
+
+def _is_only_replica(vm: VmRecord, node: str) -> bool:
+    return not any(other.is_whole and other.node != node for other in vm.kept_standbys)
+
+
+def _needs(state: ClusterState) -> str:
+    return "needs force" if state.level >= INTEGRITY_LEVEL else "needs 'blixard node uncordon'"

@@ -1,0 +1,1 @@
+"""Chooses replica nodes, and plans a failover."""

@@ -1,0 +1,1 @@
+"""Plans the creation, cloning and update of a VM. Start with `update`."""

@@ -1,0 +1,122 @@
+"""Assigns IP addresses to interfaces on the nat network. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence, Set
+
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from blixard.model.command import ADDRESSES_LEVEL
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import NodeRecord, VmRecord
+from blixard.model.subnet import guests, in_turn, is_guests
+from blixard.model.vm import NAT_NETWORK, NicSpec
+from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import why_not_yet
+from blixard.state.vm.addresses import is_free_at, others
+
+
+def complete(
+    state: ClusterState, node: NodeRecord, record: VmRecord | None, nics: Sequence[NicSpec]
+) -> tuple[NicSpec, ...]:
+    """Return the requested interfaces, which already have MACs, with addresses assigned.
+
+    An interface that stays on nat keeps its address. A new interface gets an address that is unused
+    in the cluster or, failing that, unused on its node. If the node has no free address either, the
+    node's DHCP server decides.
+
+    :param record: the existing VM, or None for a new VM.
+    :raises BlixardError: if an interface cannot have the requested address.
+    """
+    uuid, have = ("", ()) if record is None else (record.uuid, record.spec.nics)
+    had = {nic.mac: nic.address for nic in have if nic.network == NAT_NETWORK}
+    given = {nic.address for nic in nics if nic.address}
+    taken = given | set(had.values())
+    found = []
+    for place, nic in enumerate(nics):
+        address = nic.address or UNSET
+        if address is not UNSET:
+            if address not in had.values():
+                _check(state, node, uuid, address, f"spec.nics[{place}].address")
+        elif nic.network == NAT_NETWORK:
+            if nic.mac in had and had[nic.mac] not in given:
+                address = had[nic.mac]
+            else:
+                address = drawn(state, node, uuid, nic.mac, taken)
+            taken |= {address}
+        found.append(replace(nic, address=address))
+    return tuple(found)
+
+
+def drawn(
+    state: ClusterState,
+    node: NodeRecord,
+    uuid: str,
+    mac: str,
+    taken: Set[str | UnsetType],
+    *,
+    nodes_own: bool = False,
+) -> str | UnsetType:
+    """Return a free address for an interface on nat, or UNSET if there is none.
+
+    The address is derived from the MAC, which is derived from the VM's name, so a dry run shows the
+    address that the real request gets.
+
+    :param taken: addresses to exclude.
+    :param nodes_own: accept an address that is free on the node even if it is used elsewhere.
+    """
+    if state.level < ADDRESSES_LEVEL or not node.nat_subnet:
+        return UNSET
+    taken = taken | _leased(state, node.name, uuid)
+    spare: str | UnsetType = UNSET
+    for address in in_turn(node.nat_subnet, mac):
+        if address in taken:
+            continue
+        if not any(others(state, address, uuid)):
+            return address
+        if spare is UNSET and is_free_at(state, address, uuid, node.name):
+            if nodes_own:
+                return address
+            spare = address
+    return spare
+
+
+def _leased(state: ClusterState, node: str, uuid: str) -> set[str]:
+    """Return the addresses that the node's DHCP server chose for other guests, which keep them."""
+    return {
+        address
+        for vm in ClusterState.vms_on(state, node)
+        if vm.uuid != uuid
+        and any(nic.network == NAT_NETWORK and not nic.address for nic in vm.spec.nics)
+        for address in vm.report.addresses
+    }
+
+
+def _check(state: ClusterState, node: NodeRecord, uuid: str, address: str, field: str) -> None:
+    """Raise BlixardError unless the VM can have this address."""
+    if reason := why_not_yet(state, ADDRESSES_LEVEL):
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field=field)
+    if not node.nat_subnet:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"node {node.name} has not said yet which addresses its network nat has: try again",
+            field=field,
+            retry_after=1.0,
+        )
+    if not is_guests(node.nat_subnet, address):
+        first, last = guests(node.nat_subnet)
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{address} is not for guests on network nat of node {node.name}: take one from "
+            f"{first} to {last}",
+            field=field,
+        )
+    if any(others(state, address, uuid)) or address in _leased(state, node.name, uuid):
+        other = state.vm_of_address(address)
+        whose = f"VM {other.name} has it" if other is not None and other.name else "it is taken"
+        raise BlixardError(
+            Code.ALREADY_EXISTS,
+            f"{address} is not free, {whose}: leave it out, and one that is free is drawn",
+            field=field,
+        )

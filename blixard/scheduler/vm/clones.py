@@ -1,0 +1,219 @@
+"""Plans a clone: a new VM that starts with a copy of another VM's disks. Pure."""
+
+from __future__ import annotations
+
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model import validate
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.record import Cloning, VmRecord
+from blixard.model.vm import DiskSpec, VmSpec, VmState
+from blixard.model.vm_fields import BY_NAME, FIELDS
+from blixard.scheduler.vm import create as new_vm
+from blixard.scheduler.vm import hardware, nics
+from blixard.scheduler.vm.update import Declared, Plan, Wish
+from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import why_not_yet
+from blixard.state.liveness import why_unknown
+from blixard.state.vm.clones import OFF, why_not_as, why_not_copied
+from blixard.state.vm.permits import why_busy
+from blixard.state.vm.snapshots import find
+
+
+def create(state: ClusterState, wish: Wish) -> Plan:
+    """Plan a VM with its own identity that inherits every field that the request does not set.
+
+    :raises BlixardError: if the source cannot be cloned or the request cannot be met.
+    """
+    source = state.vm(wish.clone_of)
+    if source is None:
+        message = f"there is no VM {wish.clone_of} to clone"
+        raise BlixardError(Code.NOT_FOUND, message, field="clone_of")
+    disks, copies = _disks(state, source, wish)
+    cloning = _cloning(state, source, wish, copies)
+    if reason := why_unknown(state, source.node):
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
+    hardware.check_clone(source, wish.given)
+    inherits = "user_data" not in wish.given
+    filled = replace(
+        wish,
+        spec=replace(_inherited(source, wish), disks=disks),
+        given=frozenset(field.name for field in FIELDS),
+        user_data=source.user_data_fingerprint if inherits else wish.user_data,
+        tenant=wish.tenant or source.owner,
+    )
+    outline = new_vm.outlined(state, filled)
+    made = new_vm.create(state, filled, outline, source.node)  # disks are copied on the same node
+    assert isinstance(made.body, c.CreateVm)
+    vm = made.body.vm
+    text = vm.spec.network_config
+    if "network_config" not in wish.given:
+        text = nics.fitted(text, source.spec.nics, vm.spec.nics)
+    vm = replace(
+        vm,
+        spec=replace(vm.spec, image=source.spec.image, network_config=text),
+        image=source.image,
+        disk_bytes=_disk_bytes(source, vm),
+        clone_of=source.uuid,
+        cloning=cloning,
+        platform=source.platform or vm.platform,
+        # Encrypted for the source VM only: the proposer re-encrypts it for the clone.
+        sealed_user_data=source.sealed_user_data if inherits else UNSET,
+    )
+    return Plan(
+        body=replace(made.body, vm=vm),
+        after=Declared(vm.spec, vm.power, filled.user_data),
+        actions=(
+            "clone",
+            *(f"copy volume {old} to {new}" for new, old in copies.items()),
+            *made.actions[1:],
+        ),
+        warnings=(*made.warnings, *_unquiet(source, wish)),
+    )
+
+
+def _cloning(
+    state: ClusterState, source: VmRecord, wish: Wish, copies: dict[str, str]
+) -> Cloning | UnsetType:
+    """Return how to copy the disks; UNSET if the single-file copy of older versions suffices."""
+    if source.moving is not UNSET:
+        raise BlixardError(Code.FAILED_PRECONDITION, why_busy(state, source), field="clone_of")
+    not_plain = why_not_copied(source)
+    if not not_plain and not wish.from_snapshot:
+        return UNSET
+    if not_yet := why_not_yet(state, c.CLONING_LEVEL):
+        reason = f"{not_plain}; for now, since {not_yet}" if not wish.from_snapshot else not_yet
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
+    if wish.from_snapshot and find(source, wish.from_snapshot) is None:
+        names = ", ".join(snapshot.name for snapshot in source.kept_snapshots) or "none"
+        message = f"VM {source.name} has no snapshot {wish.from_snapshot} (snapshots: {names})"
+        raise BlixardError(Code.NOT_FOUND, message, field="from_snapshot")
+    cloning = Cloning(snapshot=wish.from_snapshot, volumes=copies)
+    if reason := why_not_as(state, source, cloning):
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
+    return cloning
+
+
+def copy_name(volume: str, source: str, clone: str) -> str:
+    """Return the name of a volume's copy: ``data-web2``, or ``web2-data`` for ``web1-data``.
+
+    Guests distinguish volumes by the start of their names, so no prefix is added.
+    """
+    if f"{volume}-".startswith(f"{source}-"):
+        return clone + volume.removeprefix(source)
+    return f"{volume.removesuffix(f'-{source}')}-{clone}"
+
+
+def _disks(
+    state: ClusterState, source: VmRecord, wish: Wish
+) -> tuple[tuple[DiskSpec, ...], dict[str, str]]:
+    """Return the clone's disks, and a map from each copied volume to its source volume.
+
+    If the request lists disks, a new volume with the name of a copy becomes that copy.
+    """
+    originals = {
+        copy_name(disk.volume, source.name, wish.spec.name): disk for disk in source.spec.disks
+    }
+    if "disks" in wish.given:
+        disks = wish.spec.disks
+    else:
+        disks = tuple(replace(disk, volume=name) for name, disk in originals.items())
+        _check_names(state, source, disks)
+    found, copies = [], {}
+    for place, disk in enumerate(disks):
+        original = originals.get(disk.volume)
+        if original is None or disk.volume in state.volumes:
+            found.append(disk)
+            continue
+        if 0 < disk.size_mib < original.size_mib:
+            raise invalid(
+                f"spec.disks[{place}].size_mib",
+                f"{disk.size_mib} MiB is smaller than volume {original.volume}, "
+                f"{original.size_mib} MiB: a copy of it can only be longer",
+            )
+        found.append(replace(disk, size_mib=disk.size_mib or original.size_mib))
+        copies[disk.volume] = original.volume
+    return tuple(found), copies
+
+
+def _check_names(state: ClusterState, source: VmRecord, disks: tuple[DiskSpec, ...]) -> None:
+    if len(disks) < len(source.spec.disks):
+        message = f"two volumes of VM {source.name} would have copies of one name: list the disks"
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="spec.disks")
+    try:
+        validate.disks(disks, "spec.disks")
+    except BlixardError as error:
+        problem = f"the copies of volumes are named after it, and {error.message}"
+        raise invalid("spec.name", f"{problem}; take a shorter name") from error
+    for disk in disks:
+        if disk.volume in state.volumes:
+            raise BlixardError(
+                Code.ALREADY_EXISTS,
+                f"volume {disk.volume} exists already, and a copy would have its name: delete it, "
+                "or list the clone's disks to have it attached as it is",
+                field="spec.disks",
+            )
+
+
+def _unquiet(source: VmRecord, wish: Wish) -> tuple[str, ...]:
+    """Return a warning if the clone's disks will only be crash-consistent."""
+    if snapshot := find(source, wish.from_snapshot):
+        why = f"snapshot {snapshot.name} is of a guest that was on" if snapshot.memory else ""
+    elif source.state in OFF:
+        why = ""
+    elif source.state is VmState.PAUSED:
+        why = f"VM {source.name} is paused"
+    else:
+        why = "" if source.report.agent_connected else f"VM {source.name} has no guest agent"
+    return (f"{why}: the clone finds its disks as after a power cut",) if why else ()
+
+
+def _inherited(source: VmRecord, wish: Wish) -> VmSpec:
+    """Return the clone's complete spec, with unset fields taken from the source."""
+    _check_image(source, wish)
+    spec = source.spec
+    for name in wish.given:
+        value = getattr(wish.spec, name)
+        default = BY_NAME[name].default
+        spec = replace(spec, **{name: default if default is not None and not value else value})
+    if "nics" not in wish.given:
+        # Assign new addresses: two NICs with the same address would conflict.
+        spec = replace(spec, nics=nics.anew(spec.nics))
+    return replace(
+        spec,
+        name=wish.spec.name,
+        # Refer to the image by hash: its former name may now belong to another image.
+        image=f"sha256:{source.image_sha256}",
+        cdrom=spec.cdrom if "cdrom" in wish.given else _disc(source),
+        hostname=spec.hostname if "hostname" in wish.given else "",
+        disk_mib=spec.disk_mib or source.spec.disk_mib,
+    )
+
+
+def _disc(source: VmRecord) -> str:
+    return "" if source.cdrom_sha256 is UNSET else f"sha256:{source.cdrom_sha256}"
+
+
+def _check_image(source: VmRecord, wish: Wish) -> None:
+    wanted = wish.spec.image
+    have = {source.spec.image, source.image, source.image.partition(":")[0]}
+    if "image" in wish.given and wanted not in {*have, f"sha256:{source.image_sha256}"}:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"a clone of {source.name} has its disk, which was made from {source.image}",
+            field="spec.image",
+        )
+
+
+def _disk_bytes(source: VmRecord, clone: VmRecord) -> int:
+    if clone.spec.disk_mib == source.spec.disk_mib:
+        return source.disk_bytes
+    if clone.disk_bytes < source.disk_bytes:
+        raise invalid(
+            "spec.disk_mib",
+            f"{clone.spec.disk_mib} MiB is smaller than the disk of {source.name}, "
+            f"{source.spec.disk_mib} MiB: a copy of it can only be longer",
+        )
+    return clone.disk_bytes

@@ -1,0 +1,298 @@
+"""Resolves a VM's volumes, CD-ROMs and images, and plans changes to volumes. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model import validate
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.image import ImageFormat
+from blixard.model.record import ImageRecord, VmRecord
+from blixard.model.tenant import SHARED
+from blixard.model.vm import DiskSpec, VmSpec
+from blixard.model.volume import VolumeRecord
+from blixard.state.cluster import ClusterState
+from blixard.state.images.sources import sources_of_image
+from blixard.state.vm.disk_damage import known_damage
+
+
+@dataclass(frozen=True)
+class Media:
+    """A spec with its disks and CD-ROMs resolved, the volumes to create, and the ISO hashes."""
+
+    spec: VmSpec
+    fresh: tuple[VolumeRecord, ...]
+    cdrom_sha256: str
+    drivers_sha256: str | UnsetType = UNSET
+
+
+@dataclass(frozen=True)
+class VolumePlan:
+    """The command (None: nothing to do), the volume before and after, and the actions as text."""
+
+    body: c.Body | None
+    before: VolumeRecord | None = None
+    after: VolumeRecord | None = None
+    actions: tuple[str, ...] = ()
+
+
+def media(
+    state: ClusterState, spec: VmSpec, record: VmRecord | None, *, node: str, tenant: str
+) -> Media:
+    """Resolve the disks and CD-ROMs of a spec for a VM on `node`.
+
+    :param record: the existing VM, or None for a new VM.
+    :param tenant: the VM's tenant.
+    :raises BlixardError: naming the disk or CD-ROM that the VM cannot have.
+    """
+    if record is not None:
+        _check_replica_kept(record, spec)
+    holders = state.volume_holders() if spec.disks else {}
+    disks, fresh = [], []
+    for position, disk in enumerate(spec.disks):
+        field = f"spec.disks[{position}]"
+        volume = state.volumes.get(disk.volume)
+        if volume is None:
+            if not disk.size_mib:
+                raise BlixardError(
+                    Code.NOT_FOUND,
+                    f"there is no volume {disk.volume}: give size_mib to have it made",
+                    field=f"{field}.volume",
+                )
+            volume = _new(disk.volume, disk.size_mib, node)
+            fresh.append(volume)
+        else:
+            holder = holders.get(disk.volume)
+            _check_free(volume, None if holder is record else holder, node, f"{field}.volume")
+        disks.append(_sized(disk, volume, f"{field}.size_mib"))
+    spec = replace(spec, disks=tuple(disks))
+    spec, cdrom = _disc(state, spec, record, node, tenant, "cdrom")
+    spec, drivers = _disc(state, spec, record, node, tenant, "drivers")
+    return Media(spec, tuple(fresh), cdrom_sha256=cdrom, drivers_sha256=drivers or UNSET)
+
+
+def _new(name: str, size_mib: int, node: str) -> VolumeRecord:
+    """Return the record of a volume to create. The proposer generates the UUID."""
+    return VolumeRecord(name=name, uuid="", node=node, size_mib=size_mib)
+
+
+def same_disc(record: VmRecord, reference: str, drive: str = "cdrom") -> bool:
+    """Return whether `reference` names the image that is in `drive`, a field of the spec."""
+    disc, content = _in_drive(record, drive)
+    if not content or not reference:
+        return not reference and not disc
+    name, version, sha256 = validate.image_reference(reference, f"spec.{drive}")
+    have, _, have_version = disc.partition(":")
+    if sha256:
+        return sha256 == content
+    return name == have and version in {"", have_version}
+
+
+def _in_drive(record: VmRecord, drive: str) -> tuple[str, str]:
+    """Return the name and version of the drive's image, and its hash; both '' if it is empty."""
+    return getattr(record.spec, drive), getattr(record, f"{drive}_sha256") or ""
+
+
+def plan_volume(
+    state: ClusterState,
+    name: str,
+    *,
+    size_mib: int = 0,
+    absent: bool = False,
+    node: str,
+) -> VolumePlan:
+    """Plan the change that brings a volume to its desired state.
+
+    :raises BlixardError: if that is impossible; the error names the field.
+    """
+    volume = state.volumes.get(name)
+    if absent:
+        return _absent(volume)
+    if volume is None:
+        if not size_mib:
+            raise invalid("size_mib", f"missing: volume {name} does not exist yet")
+        fresh = _new(name, size_mib, node)
+        return VolumePlan(c.CreateVolume(volume=fresh), None, fresh, ("create",))
+    _check_kept(volume, "name")
+    if size_mib in {0, volume.size_mib}:
+        return VolumePlan(None, volume, volume)
+    _check_growth(volume, size_mib, "size_mib")
+    body = c.ChangeVolume(name=name, expect_revision=volume.revision, size_mib=size_mib)
+    return VolumePlan(body, volume, replace(volume, size_mib=size_mib), ("grow",))
+
+
+def _absent(volume: VolumeRecord | None) -> VolumePlan:
+    if volume is None or volume.deleting:
+        return VolumePlan(None)
+    body = c.DeleteVolume(name=volume.name, expect_revision=volume.revision)
+    return VolumePlan(body, before=volume, actions=("delete",))
+
+
+def _check_replica_kept(record: VmRecord, spec: VmSpec) -> None:
+    """Refuse to detach a damaged volume: the next replica would lack its only good copy."""
+    if not (record.has_copy and spec.protect.copies):
+        return
+    attached = {"", *(disk.volume for disk in spec.disks)}
+    for damage in known_damage(record):
+        if damage.volume not in attached:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"volume {damage.volume} is damaged, and detaching it would delete its good "
+                f"replica: run blixard vm recover {record.name}, or give up the replica with "
+                "--copies 0",
+                field="spec.disks",
+            )
+
+
+def _check_free(volume: VolumeRecord, holder: VmRecord | None, node: str, field: str) -> None:
+    _check_kept(volume, field)
+    if volume.node != node:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"volume {volume.name} is on node {volume.node}, and the VM on {node}",
+            field=field,
+        )
+    if holder is not None:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"VM {holder.name} has volume {volume.name}, or its guest has not let go of it: "
+            "detach it there first",
+            field=field,
+        )
+
+
+def _check_kept(volume: VolumeRecord, field: str) -> None:
+    if volume.deleting:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"volume {volume.name} is being deleted: wait until it is gone",
+            field=field,
+            retry_after=1.0,
+        )
+
+
+def _check_growth(volume: VolumeRecord, size_mib: int, field: str) -> None:
+    if size_mib < volume.size_mib:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{size_mib} MiB is smaller than volume {volume.name}, {volume.size_mib} MiB: "
+            "a volume only grows",
+            field=field,
+        )
+
+
+def _sized(disk: DiskSpec, volume: VolumeRecord, field: str) -> DiskSpec:
+    """Return the disk with the size that its volume will have."""
+    if disk.size_mib:
+        _check_growth(volume, disk.size_mib, field)
+    return replace(disk, size_mib=disk.size_mib or volume.size_mib)
+
+
+def _disc(
+    state: ClusterState, spec: VmSpec, record: VmRecord | None, node: str, tenant: str, drive: str
+) -> tuple[VmSpec, str]:
+    """Return the spec with the drive's image resolved to name and version, and its hash."""
+    reference, field = getattr(spec, drive), f"spec.{drive}"
+    if not reference:
+        return spec, ""
+    if record is not None and same_disc(record, reference, drive):
+        disc, content = _in_drive(record, drive)
+        return replace(spec, **{drive: disc}), content
+    image = find_image(state, reference, field, tenant)
+    if image.format is not ImageFormat.RAW:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"image {image.key} is {image.format.value}: a CD-ROM is a raw image, an ISO file",
+            field=field,
+        )
+    check_at_hand(state, image, node, field)
+    return replace(spec, **{drive: image.key}), image.sha256
+
+
+def why_not_fetched(state: ClusterState, image: ImageRecord, node: str) -> str:
+    """Return a sentence fragment on why a node cannot fetch an image; '' if it can."""
+    sources = {
+        source
+        for source in sources_of_image(state, image)
+        if source != node and source in state.nodes
+    }
+    if state.level < c.PLACING_LEVEL or not sources:
+        return "no other node can give it"
+    if node in state.nodes and not state.nodes[node].shares_images:
+        return "p2p.enable_image_sharing is false there"
+    if not any(state.nodes[source].shares_images for source in sources):
+        return f"p2p.enable_image_sharing is false on {', '.join(sorted(sources))}"
+    return ""
+
+
+def check_at_hand(state: ClusterState, image: ImageRecord, node: str, field: str) -> None:
+    """Check that a node has or can fetch an image. :raises BlixardError: FAILED_PRECONDITION."""
+    if node in image.sources or node in sources_of_image(state, image):  # the first is cheaper
+        return
+    if not (reason := why_not_fetched(state, image, node)):
+        return
+    if node in image.damaged_on:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"image {image.key} is damaged on node {node}: import the same file again as "
+            f"{image.key}, which replaces it (its sha256 is {image.sha256})",
+            field=field,
+        )
+    raise BlixardError(
+        Code.FAILED_PRECONDITION,
+        f"image {image.key} is not on node {node} and cannot be fetched, for {reason}: "
+        "import it there too",
+        field=field,
+    )
+
+
+def check_unmoved(state: ClusterState, record: VmRecord, reference: str) -> None:
+    """Check that the VM's image name still has its original content.
+
+    Before feature level 8, a name could be bound to other content while VMs used it.
+
+    :raises BlixardError: FAILED_PRECONDITION if `reference` is the VM's image and was rebound.
+    """
+    image = state.images.get(reference)
+    if reference == record.image and image is not None and image.sha256 != record.image_sha256:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"VM {record.name} was made when image {reference} had another content (sha256 "
+            f"{record.image_sha256}): delete the VM and create it again, or leave the image out",
+            field="spec.image",
+        )
+
+
+def find_image(state: ClusterState, reference: str, field: str, tenant: str) -> ImageRecord:
+    """Resolve an image reference for a VM of `tenant` ('' if the tenant is not known yet).
+
+    A reference without a version means the newest of the tenant's own and the shared images.
+    Otherwise a caller who sees all tenants could boot another tenant's image by accident.
+
+    :raises BlixardError: NOT_FOUND.
+    """
+    owners = (tenant, SHARED) if tenant else ()
+    name, version, sha256 = validate.image_reference(reference, field)
+    if sha256:
+        found = state.image_by_content(sha256)
+    elif version:
+        found = state.images.get(f"{name}:{version}")
+    else:
+        found = state.newest_image(name, owners)
+        if found is None and (other := state.newest_image(name)) is not None:
+            raise BlixardError(
+                Code.NOT_FOUND,
+                f"tenant {tenant} has no image {name}, and none is shared: to use that of tenant "
+                f"{other.owner}, write {other.key}",
+                field=field,
+            )
+    if found is None:
+        known = ", ".join(image.key for image in state.images_sorted()[:5]) or "none yet"
+        raise BlixardError(
+            Code.NOT_FOUND, f"there is no image {reference} (images: {known})", field=field
+        )
+    return found

@@ -1,0 +1,112 @@
+"""Assigns MAC addresses to interfaces and checks their networks and forwarded ports. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator, Sequence, Set
+from itertools import count
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.cloud_init.network import with_macs
+from blixard.model import validate
+from blixard.model.command import FORWARDS_LEVEL
+from blixard.model.errors import BlixardError, Code
+from blixard.model.forward import completed
+from blixard.model.record import NodeRecord, VmRecord
+from blixard.model.vm import NicSpec
+from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import why_not_yet
+from blixard.state.vm import forwards
+
+
+def complete(
+    state: ClusterState, name: str, wanted: Sequence[NicSpec], have: Sequence[NicSpec]
+) -> tuple[NicSpec, ...]:
+    """Return the requested interfaces of a VM, each with a MAC.
+
+    An interface without a MAC keeps the MAC that the VM has at the same position, unless another
+    requested interface specifies that MAC. So repeating a list is idempotent, and changing a
+    network in the list moves the interface. A generated MAC is derived from the VM's name, so a dry
+    run shows the real MAC, and a VM that is deleted and recreated gets the same MAC.
+
+    :param have: the current interfaces; empty for a new VM.
+    """
+    taken = {nic.mac for nic in wanted} | {nic.mac for nic in have}
+    given = {nic.mac for nic in wanted}
+    drawn = _free_macs(state, name, taken)
+    found = []
+    for place, nic in enumerate(wanted):
+        kept = have[place].mac if place < len(have) else ""
+        mac = nic.mac or (kept if kept not in given else "") or next(drawn)
+        found.append(replace(nic, mac=mac, forwards=completed(nic.forwards or ()) or UNSET))
+    return tuple(found)
+
+
+def anew(had: Sequence[NicSpec]) -> tuple[NicSpec, ...]:
+    """Return new interfaces on the same networks, without MACs, addresses or forwards."""
+    return tuple(NicSpec(network=nic.network) for nic in had)
+
+
+def fitted(text: str, had: Sequence[NicSpec], have: Sequence[NicSpec]) -> str:
+    """Return a network-config with each old MAC replaced by the new MAC at the same position."""
+    pairs = zip(had, have, strict=False)
+    return with_macs(text, {old.mac: new.mac for old, new in pairs if old.mac != new.mac})
+
+
+def _free_macs(state: ClusterState, name: str, taken: Set[str]) -> Iterator[str]:
+    """Yield unused MACs in QEMU's locally administered range."""
+    for attempt in count():
+        digest = hashlib.sha256(f"{state.cluster_id}/{name}/{attempt}".encode()).digest()
+        mac = f"52:54:00:{digest[:3].hex(':')}"
+        if mac not in taken and mac not in state.macs:
+            yield mac
+
+
+def check(
+    state: ClusterState, node: NodeRecord, record: VmRecord | None, nics: Sequence[NicSpec]
+) -> None:
+    """Check that the node has each network and that no other VM has a MAC or forwarded port.
+
+    Unchanged interfaces are not checked again: a network can be removed from the configuration
+    while VMs use it, and their other fields must remain editable.
+
+    :param record: the existing VM, or None for a new VM.
+    :raises BlixardError: NOT_FOUND for a network, ALREADY_EXISTS for a MAC; the field is named.
+    """
+    have = () if record is None else record.spec.nics
+    _check_forwards(state, have, nics)
+    for place, nic in enumerate(nics):
+        if nic in have:
+            continue
+        if nic.network not in node.all_networks:
+            raise BlixardError(
+                Code.NOT_FOUND,
+                f"there is no network {validate.shown(nic.network)} on node {node.name} "
+                f"(networks: {', '.join(node.all_networks)})",
+                field=f"spec.nics[{place}].network",
+            )
+        other = state.vm_of_mac(nic.mac)
+        if other is not None and (record is None or other.uuid != record.uuid):
+            whose = f"the address of an interface of VM {other.name}" if other.name else "taken"
+            raise BlixardError(
+                Code.ALREADY_EXISTS,
+                f"{nic.mac} is {whose}: leave it out, and one that is free is drawn",
+                field=f"spec.nics[{place}].mac",
+            )
+
+
+def _check_forwards(state: ClusterState, have: Sequence[NicSpec], nics: Sequence[NicSpec]) -> None:
+    if forwards.ports(nics) and (reason := why_not_yet(state, FORWARDS_LEVEL)):
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.nics")
+    if (found := forwards.taken(state, have, nics)) is None:
+        return
+    port, other = found
+    place = next(at for at, nic in enumerate(nics) if port in forwards.ports([nic]))
+    whom = f"VM {other.name}" if state.vm(other.name) else "another VM"  # not another tenant's name
+    raise BlixardError(
+        Code.ALREADY_EXISTS,
+        f"port {port} is forwarded to {whom}, and is one VM's on all nodes: take another",
+        field=f"spec.nics[{place}].forwards",
+    )

@@ -1,0 +1,53 @@
+"""Checks the constraints on a new or changed VM spec. Pure."""
+
+from __future__ import annotations
+
+from blixard.model import command as c
+from blixard.model import hardware, quiesce
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.record import NodeRecord
+from blixard.model.standby import PROTECT_LEVEL
+from blixard.model.vm import VmSpec
+from blixard.state.cluster import ClusterState
+from blixard.state.feature_levels import why_not_yet
+
+_EMPTY = VmSpec()
+_SINCE = {
+    "autostart": c.AUTOSTART_LEVEL,
+    "autostart_order": c.AUTOSTART_LEVEL,
+    "autostart_delay_seconds": c.AUTOSTART_LEVEL,
+    "placement": c.PLACEMENT_LEVEL,
+    **dict.fromkeys(hardware.FIELDS, c.HARDWARE_LEVEL),
+    "protect": PROTECT_LEVEL,
+    **dict.fromkeys(quiesce.FIELDS, c.INTEGRITY_LEVEL),
+}
+"""Fields that members from before a feature level cannot read."""
+
+
+def check_fits(node: NodeRecord, spec: VmSpec) -> None:
+    """Check that a node has enough memory for the VM's maximum memory."""
+    if spec.most_memory_mib > node.memory_mib:
+        raise BlixardError(
+            Code.RESOURCE_EXHAUSTED,
+            f"{spec.most_memory_mib} MiB do not fit: node {node.name} has {node.memory_mib} MiB",
+            field="spec.max_memory_mib" if spec.max_memory_mib else "spec.memory_mib",
+        )
+
+
+def check_known_to_all(state: ClusterState, spec: VmSpec) -> None:
+    """Check that the cluster's feature level supports every field that the spec sets."""
+    for name, level in _SINCE.items():
+        is_set = getattr(spec, name) != getattr(_EMPTY, name)
+        if is_set and (reason := why_not_yet(state, level)):
+            raise BlixardError(Code.FAILED_PRECONDITION, reason, field=f"spec.{name}")
+
+
+def check_limits(spec: VmSpec, given: frozenset[str]) -> None:
+    """Check vCPUs and memory against their maximums; the error names the field that was given."""
+    for name, limit_name in (("vcpus", "max_vcpus"), ("memory_mib", "max_memory_mib")):
+        have, limit = getattr(spec, name), getattr(spec, limit_name)
+        if not limit or have <= limit:
+            continue
+        if limit_name in given:
+            raise invalid(f"spec.{limit_name}", f"{limit} is less than {name}, {have}")
+        raise invalid(f"spec.{name}", f"{have} is more than {limit_name}, {limit}: raise both")

@@ -1,0 +1,92 @@
+"""Builds hypothetical states for planning, such as a VM on another node. Pure.
+
+A multi-VM plan decides one VM at a time, each on the state that the previous steps produce.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from msgspec import UNSET
+from msgspec.structs import replace
+from rpds import HashTrieMap
+
+from blixard.model.operation import (
+    MigrationWay,
+    OperationKind,
+    OperationRecord,
+    PlannedWay,
+    PlanRecord,
+    StepRecord,
+)
+from blixard.model.placement import CordonRecord
+from blixard.model.record import VmRecord
+from blixard.model.vm import Power, VmState
+from blixard.model.volume import MIB
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import why_unknown
+from blixard.state.tables import vms as vm_table
+
+PLAN = "planned"
+"""Placeholder ID of the operation being planned. No real operation has this ID."""
+
+_AT_REST: Mapping[Power, VmState] = {
+    Power.RUNNING: VmState.RUNNING,
+    Power.PAUSED: VmState.PAUSED,
+    Power.STOPPED: VmState.STOPPED,
+}
+
+
+def at_rest(vm: VmRecord) -> VmRecord:
+    """Return a VM as it will be once it has reached its desired state and no operation uses it."""
+    report = vm.report
+    if not vm.settled or report.state is VmState.CREATING:
+        state = _AT_REST[vm.power]
+        report = replace(report, state=state, power_generation=vm.power_generation)
+    return replace(vm, report=report, moving=UNSET, clone_of=UNSET, cloning=UNSET, detaching=UNSET)
+
+
+def supposed(state: ClusterState, vms: Iterable[VmRecord], *, emptied: str = "") -> ClusterState:
+    """Return the state in which `vms` are about to migrate as the operation `PLAN`.
+
+    In that state no clone is in progress, and reachable nodes have removed the leftovers of earlier
+    migrations.
+
+    :param emptied: the node to treat as cordoned.
+    """
+    operations, cordons = state.operations, state.cordons
+    for operation in operations.values():
+        left = tuple(node for node in operation.leftovers if why_unknown(state, node))
+        if left != operation.leftovers:
+            operations = operations.insert(operation.id, replace(operation, left_on=left or UNSET))
+    steps = tuple(StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE) for vm in vms)
+    plan = OperationRecord(
+        id=PLAN,
+        kind=OperationKind.DRAIN_NODE,
+        vm="",
+        name="",
+        source=emptied,
+        target="",
+        way=MigrationWay.LIVE,
+        plan=PlanRecord(steps=steps),
+    )
+    if emptied:
+        cordons = cordons.insert(emptied, CordonRecord(node=emptied))
+    operations = operations.insert(PLAN, plan)
+    return replace(state, operations=operations, cordons=cordons, clones=HashTrieMap())
+
+
+def with_vm_on(
+    state: ClusterState, vm: VmRecord, node: str, *, disk_bytes: int = 0
+) -> ClusterState:
+    """Return the state in which the given VM record is on `node`.
+
+    :param disk_bytes: the disk space that the VM takes on that node.
+    """
+    placed, volumes = replace(vm, node=node), state.volumes
+    if disk_bytes and (room := state.rooms.get(node)) is not None:
+        less = replace(room, free_mib=max(0, room.free_mib - -(-disk_bytes // MIB)))
+        state = replace(state, rooms=state.rooms.insert(node, less))
+    for disk in vm.spec.disks:
+        volumes = volumes.insert(disk.volume, replace(volumes[disk.volume], node=node))
+    return vm_table.put(replace(state, volumes=volumes), placed)

@@ -1,0 +1,1 @@
+"""RPCs for tokens, policies and quotas."""

@@ -1,0 +1,77 @@
+"""Merges the audit logs of all nodes, because each node records only its own denials."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping
+from contextlib import AsyncExitStack, aclosing
+from functools import partial
+from heapq import heapify, heappop, heappush
+
+from blixard.model import requests as r
+from blixard.model.audit import DENIED, AuditEvent
+from blixard.model.base import Value
+from blixard.model.errors import BlixardError, Code
+from blixard.services.audit.search import matches
+
+UNREAD = "unread"
+"""The method name of the placeholder event for a node that did not respond."""
+
+ANSWER_SECONDS = 30.0
+"""How long to wait for another node's next event. Finding it may require reading gigabytes."""
+
+Items = AsyncGenerator[Value, None]
+
+
+async def gathered(
+    request: r.ListAuditEventsRequest,
+    own: Items,
+    others: Mapping[str, Items],
+    silent: Iterable[str],
+    now_ms: int,
+) -> Items:
+    """Yield local events and remote denials in time order, then a placeholder per failed node.
+
+    :param silent: the nodes that are already known to be unreachable.
+    """
+
+    def missing(node: str, code: Code) -> AuditEvent:
+        return AuditEvent(at_ms=now_ms, method=UNREAD, resource=f"node/{node}", code=code.value)
+
+    unread = [missing(node, Code.UNAVAILABLE) for node in silent]
+
+    async def theirs(node: str, items: Items) -> AuditEvent | None:
+        try:
+            while True:
+                async with asyncio.timeout(ANSWER_SECONDS):
+                    event = await _next(items)
+                # Older versions apply only two filters and also send changes, so filter here.
+                if event is None or (event.chain == DENIED and matches(event, request)):
+                    return event
+        except (BlixardError, TimeoutError) as error:
+            code = error.code if isinstance(error, BlixardError) else Code.UNAVAILABLE
+            unread.append(missing(node, code))
+            return None
+
+    async with AsyncExitStack() as stack:
+        for items in (own, *others.values()):
+            await stack.enter_async_context(aclosing(items))
+        steps: list[Callable[[], Awaitable[AuditEvent | None]]] = [partial(_next, own)]
+        steps += [partial(theirs, node, items) for node, items in others.items()]
+        # Read the local log first, so that no remote read is left running if that fails.
+        first = [await steps[0](), *await asyncio.gather(*(step() for step in steps[1:]))]
+        heap = [(event.at_ms, number, event) for number, event in enumerate(first) if event]
+        heapify(heap)
+        while heap:
+            _, number, event = heappop(heap)
+            yield r.ListAuditEventsReply(event=event)
+            if (following := await steps[number]()) is not None:
+                heappush(heap, (following.at_ms, number, following))
+    for event in unread:
+        yield r.ListAuditEventsReply(event=event)
+
+
+async def _next(items: Items) -> AuditEvent | None:
+    item = await anext(items, None)
+    assert item is None or isinstance(item, r.ListAuditEventsReply)
+    return None if item is None else item.event

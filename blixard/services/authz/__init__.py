@@ -1,0 +1,1 @@
+"""Decides whether a role, tenant or policy allows an action. Start with `authorizer`."""

@@ -1,0 +1,203 @@
+"""Authorizes calls by role and tenant, or with Cedar if the operator has defined policies."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from blixard.aiokit.blocking import in_thread
+from blixard.model.cluster import Role
+from blixard.model.errors import BlixardError, Code
+from blixard.schema.methods import BY_KEY
+from blixard.security import policy
+from blixard.security.cedar import PolicySet
+from blixard.security.policy import Permission, Resource
+from blixard.security.principal import Principal
+from blixard.services.authz.actions import STANDS_FOR, Action
+from blixard.state.cluster import ClusterState
+
+BEYOND_POLICIES = frozenset({"unix", "local", "node"})
+"""Principal kinds that policies never restrict.
+
+Access to a host already implies control of the cluster, and a bad policy must remain repairable.
+"""
+
+HOUR_MS = 3_600_000
+
+
+class Judge:
+    """The authorizer. Caches the compiled policies of the newest state."""
+
+    def __init__(self, now_ms: Callable[[], int]) -> None:
+        self._now_ms = now_ms
+        self._source: Any = None
+        self._compiled: PolicySet | None = None
+
+    def behind(self, state: ClusterState) -> bool:
+        """Return whether the state has policies that `prepare` has not compiled yet."""
+        return state.policies is not self._source and bool(state.policies)
+
+    async def prepare(self, state: ClusterState) -> None:
+        """Compile changed policies in a thread, because compiling is slow.
+
+        Compilation errors are ignored here; `check` reports them.
+        """
+        try:
+            compiled = await in_thread(lambda: PolicySet(state.policies.values()))
+        except BlixardError:
+            return
+        self._source, self._compiled = state.policies, compiled
+
+    def check(
+        self,
+        state: ClusterState,
+        principal: Principal,
+        permission: Permission,
+        resources: Iterable[Resource],
+        action: str,
+    ) -> None:
+        """Check that the principal has the permission on all resources.
+
+        Two cases pass provisionally, and `check_actions` later authorizes the actual change: a
+        caller of a declarative method who may call one of its imperative equivalents, and a caller
+        who may create the resource on at least one node.
+
+        :param action: the method's key, or the permission's name if no method is involved.
+        :raises BlixardError: PERMISSION_DENIED, naming the requirement or the forbidding policy.
+        """
+        if permission not in policy.BY_ROLE or not self.binds(state, principal):
+            for resource in resources:
+                policy.check(principal, permission, resource)
+            return
+        for resource in resources:
+            why = self._decide(state, principal, action, permission.value, resource)
+            if why is None or (why == "" and self._may_part(state, principal, action, resource)):
+                continue
+            if self._may_somewhere(state, principal, action, resource):
+                continue
+            raise self._denied(state, principal, resource, why, action, permission)
+
+    def binds(self, state: ClusterState, principal: Principal) -> bool:
+        """Return whether any policies apply to the principal."""
+        # A joining host has no role, and policies must not grant it more access.
+        return (
+            bool(state.policies)
+            and principal.kind not in BEYOND_POLICIES
+            and principal.role is not None
+        )
+
+    def defers(self, state: ClusterState, principal: Principal, action: str) -> bool:
+        """Return whether authorization can wait until the call's resource is known.
+
+        This is the case if policies apply to the principal, and its role or a permit covers the
+        method.
+        """
+        if principal.role is None or not self.binds(state, principal):
+            return False
+        permission = BY_KEY[action].permission
+        by_role = policy.allowed(principal.role, Permission(permission))
+        return by_role or self._policies(state).may_permit(action, permission)
+
+    def why_not(
+        self, state: ClusterState, principal: Principal, action: str, resource: Resource
+    ) -> str | None:
+        """Return None if the method is allowed on the resource; else as `PolicySet.decide`."""
+        if not self.binds(state, principal):
+            return None
+        return self._decide(state, principal, action, BY_KEY[action].permission, resource)
+
+    def check_actions(
+        self,
+        state: ClusterState,
+        principal: Principal,
+        called: str,
+        about: Iterable[Resource],
+        actions: Sequence[Action],
+    ) -> None:
+        """Check that the principal may perform the actions of a call.
+
+        No action may be forbidden. Either the called method must be permitted, or every action that
+        is not `implied`. An action marked `needed` always requires its own permit.
+
+        :param about: the resources on which the call was authorized at admission.
+        :raises BlixardError: as `check`.
+        """
+        lacks = [
+            subject
+            for subject in about
+            if self.why_not(state, principal, called, subject) is not None
+        ]
+        if lacks and not actions:
+            actions = [Action(called, subject) for subject in lacks]
+        for action, resource, implied, needed in actions:
+            why = self.why_not(state, principal, action, resource)
+            if why or (why is not None and (needed or (lacks and not implied))):
+                raise self._denied(state, principal, resource, why, action)
+
+    def _may_somewhere(
+        self, state: ClusterState, principal: Principal, action: str, resource: Resource
+    ) -> bool:
+        """Return whether a new resource, which is not placed yet, is allowed on any node."""
+        if resource.node or not resource.name or resource.kind not in {"vm", "volume"}:
+            return False
+        candidates = (replace(resource, node=node) for node in state.nodes)
+        return any(
+            self.why_not(state, principal, action, candidate) is None for candidate in candidates
+        )
+
+    def _may_part(
+        self, state: ClusterState, principal: Principal, action: str, resource: Resource
+    ) -> bool:
+        parts = STANDS_FOR.get(action, ())
+        return any(self.why_not(state, principal, part, resource) is None for part in parts)
+
+    def _decide(
+        self,
+        state: ClusterState,
+        principal: Principal,
+        action: str,
+        permission: str,
+        resource: Resource,
+    ) -> str | None:
+        hours = self._now_ms() // HOUR_MS
+        return self._policies(state).decide(principal, action, permission, resource, hours)
+
+    def _policies(self, state: ClusterState) -> PolicySet:
+        if self.behind(state):
+            compiled = PolicySet(state.policies.values())
+            self._source, self._compiled = state.policies, compiled
+        assert self._compiled is not None, "there are policies"
+        return self._compiled
+
+    def _denied(
+        self,
+        state: ClusterState,
+        principal: Principal,
+        resource: Resource,
+        why: str,
+        action: str,
+        permission: Permission | None = None,
+    ) -> BlixardError:
+        """Build the denial, naming the operator's policy `why` or the default rule that applies."""
+        right = permission or Permission(BY_KEY[action].permission)
+        if not why:
+            try:
+                policy.check(principal, right, resource)
+            except BlixardError as error:
+                return error
+        method = BY_KEY.get(action)
+        done = right.value if method is None else f"{right.value} ({method.name})"
+        subject = " ".join(filter(None, (resource.kind, resource.name)))
+        message = f"{principal.describe()} is refused {done} on {subject} by "
+        message += f"policy {why}" if why else "the cluster's policies"
+        if why and principal.role is Role.ADMIN and self._locked_out(state, principal):
+            message += (
+                ", as is mending it. No policy binds who comes by a node's Unix socket: "
+                f"there, sudo blixard policy delete {why}"
+            )
+        return BlixardError(Code.PERMISSION_DENIED, message)
+
+    def _locked_out(self, state: ClusterState, principal: Principal) -> bool:
+        return bool(self.why_not(state, principal, "PolicyService/DeletePolicy", policy.CLUSTER))

@@ -1,0 +1,22 @@
+"""Finds the nodes on which policies forbid a caller to create a VM."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from blixard.model.vm import VmSpec
+from blixard.security.policy import Resource
+from blixard.services.base.context import Request
+from blixard.services.base.resources import labels_of
+
+
+def barred_for_new(ctx: Request, spec: VmSpec) -> frozenset[str]:
+    """Return the nodes on which the caller may not create this VM."""
+    state = ctx.core.state
+    if not any("node" in policy.text for policy in state.policies.values()) or state.vm(spec.name):
+        return frozenset()
+    vm = Resource(
+        kind="vm", name=spec.name, tenant=ctx.owner_of_new(), labels=labels_of(spec.labels)
+    )
+    way = "VmService/CreateVm"
+    return frozenset(name for name in state.nodes if ctx.forbidden(way, replace(vm, node=name)))

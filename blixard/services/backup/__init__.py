@@ -1,0 +1,1 @@
+"""RPCs for VM backups, restores and schedules. Start with `service`."""

@@ -1,0 +1,137 @@
+"""Resolves the backups that a call names, then authorizes the call on them.
+
+Backups are in a store and not in the replicated state, so the pipeline cannot resolve them when it
+admits a call. Every handler that touches backups must pass them through `authorized`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from msgspec.structs import replace
+
+from blixard.backups.manifest import Label
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import VmRecord
+from blixard.model.vm_backup import VmBackup
+from blixard.scheduler.backup import choice as backup_choice
+from blixard.security.policy import Resource
+from blixard.services.audit.service import record_denied
+from blixard.services.backup.catalog import Found, find
+from blixard.services.base.context import Request
+from blixard.services.base.resources import of_backup
+
+VmBackupKey = tuple[str, Resource]
+
+
+async def resolve(ctx: Request, store: str, name: str, ids: Collection[str] = ()) -> Found:
+    """Find the backups of the caller's tenants that match a VM's name and a set of IDs.
+
+    A name matches the backups taken under that name and those of the VM that has the name now.
+    """
+    check_here(ctx)
+    vm = ctx.core.state.vm(name) if name else None
+    uuid, wanted = "" if vm is None else vm.uuid, set(ids)
+
+    def matches(label: Label) -> bool:
+        of_vm = name in {"", label.name} or label.uuid == uuid
+        return of_vm and (not wanted or label.id in wanted)
+
+    found = await find(ctx.core, store, matches)
+    tenants = ctx.call.principal.tenants
+    if not tenants:
+        return found
+    own = tuple(backup for backup in found.backups if backup.tenant in tenants)
+    if wanted or (name and not own):
+        hidden = {backup.uuid: backup for backup in found.backups if backup.tenant not in tenants}
+        denial = BlixardError(Code.PERMISSION_DENIED, "the backup belongs to another tenant")
+        for backup in hidden.values():
+            record_denied(ctx.core, replace(ctx.call, backups=(backup,)), denial)
+    # The tenant of an unreadable backup is unknown, so only callers without tenants see it.
+    return found._replace(backups=own, unreadable={})
+
+
+def about(ctx: Request, backups: Sequence[VmBackup]) -> Request:
+    """Return the call's context with its backups set. Each commit is authorized on them again."""
+    return replace(ctx, call=replace(ctx.call, backups=tuple(backups)))
+
+
+def authorized(ctx: Request, backups: Sequence[VmBackup]) -> Request:
+    """As `about`, once the caller is authorized for all the backups.
+
+    Without backups the call is authorized on the name in its request.
+
+    :raises BlixardError: PERMISSION_DENIED, which is recorded in the audit log.
+    """
+    for denial in denials(ctx, backups).values():
+        raise denial
+    resolved = about(ctx, backups)
+    if not backups:
+        resolved.judge()
+    return resolved
+
+
+def denials(ctx: Request, backups: Sequence[VmBackup]) -> dict[VmBackupKey, BlixardError]:
+    """Authorize the call on each backup, and return the denials, indexed by `key_of`.
+
+    Backups that look the same to policies are authorized, and audited, once.
+    """
+    errors = {}
+    for key, backup in {key_of(backup): backup for backup in backups}.items():
+        try:
+            about(ctx, [backup]).judge()
+        except BlixardError as error:
+            errors[key] = error
+    return errors
+
+
+def key_of(backup: VmBackup) -> VmBackupKey:
+    """Return the attributes of a backup that authorization depends on."""
+    return backup.uuid, of_backup(backup)
+
+
+def with_unreadable(found: Found, store: str) -> list[VmBackup]:
+    """Return all backups found. An unreadable backup has only the fields from its file name."""
+    unreadable = (
+        VmBackup(id=label.id, name=label.name, uuid=label.uuid, store=store)
+        for label in found.unreadable
+    )
+    return [*found.backups, *unreadable]
+
+
+def check_here(ctx: Request) -> None:
+    """Raise a BlixardError if the call names a node other than this node."""
+    node = getattr(ctx.call.request, "node", "")
+    if node in {"", ctx.core.node}:
+        return
+    if node in ctx.core.state.nodes and getattr(ctx.call.request, "replace", False):
+        message = f"the VM to replace is on {ctx.core.node}, and is restored there"
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="node")
+    known = ", ".join(sorted(ctx.core.state.nodes))
+    raise BlixardError(Code.NOT_FOUND, f"there is no node {node} (nodes: {known})", field="node")
+
+
+def no_backup(ctx: Request, store: str, name: str, id_: str, *, field: str) -> BlixardError:
+    """Return the error for a backup that is not in the store."""
+    subject = " ".join(filter(None, ("backup", id_, name and f"of {name}")))
+    where = f"store {ctx.core.backups.named(store)} on {ctx.core.node}"
+    return BlixardError(Code.NOT_FOUND, f"there is no {subject} in {where}", field=field)
+
+
+def needs_id(
+    ctx: Request, name: str, vm: VmRecord | None, others: Sequence[VmBackup], *, field: str
+) -> BlixardError:
+    """Return the error for a name that matches only backups of other VMs or other clusters.
+
+    :param vm: the VM that has the name now.
+    """
+    problem = f"the name {name} does not identify one VM of this cluster"
+    if vm is not None:
+        problem = f"this cluster has no backup of VM {name} ({vm.uuid})"
+    listed = backup_choice.described(others, ctx.core.state.cluster_id)
+    return BlixardError(
+        Code.FAILED_PRECONDITION,
+        f"{problem} in store {others[0].store}. These backups match the name: {listed}. "
+        "To use one of them, give its ID",
+        field=field,
+    )

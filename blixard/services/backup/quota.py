@@ -1,0 +1,123 @@
+"""Enforces and reports the backup limits of tenants' quotas.
+
+Usage is counted from the store itself. A ledger in the replicated state would miss the backups
+that earlier versions took, and would drift when a store is copied back or cleaned up by hand.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
+from contextlib import asynccontextmanager
+from weakref import WeakKeyDictionary
+
+from blixard.backups.stores import Stores
+from blixard.model.errors import BlixardError, Code
+from blixard.model.governing import BackupAmounts
+from blixard.model.record import VmRecord
+from blixard.model.vm_backup import VmBackup
+from blixard.model.volume import MIB
+from blixard.services.backup.catalog import backups_of
+from blixard.services.base.context import Core
+from blixard.state.access import quotas
+
+USAGE_SECONDS = 5.0
+"""How long a quota query waits for the stores before it reports the usage as unknown."""
+
+Expiring = Callable[[Sequence[VmBackup]], Collection[str]]
+"""Given a store's backups, returns the IDs that retention removes after the new backup."""
+
+_running: WeakKeyDictionary[Stores, list[VmBackup]] = WeakKeyDictionary()
+"""The admitted backups that each node is still taking. The store does not list them yet."""
+
+
+class QuotaExceededError(BlixardError):
+    """A backup would take its tenant above a limit."""
+
+
+@asynccontextmanager
+async def within_quota(
+    core: Core, vm: VmRecord, store: str, backup_id: str, expiring: Expiring | None = None
+) -> AsyncIterator[None]:
+    """Admit a backup of a VM, and count it while the block takes it.
+
+    :raises QuotaExceededError: before the block is entered.
+    """
+    state = core.machine.state
+    limits = quotas.backup_limits(state, vm.owner)
+    if limits == BackupAmounts():
+        yield
+        return
+    volumes = filter(None, (state.volumes.get(disk.volume) for disk in vm.spec.disks))
+    new = VmBackup(
+        id=backup_id,
+        store=core.backups.named(store),
+        uuid=vm.uuid,
+        tenant=vm.owner,
+        size_bytes=vm.disk_bytes + sum(volume.size_mib for volume in volumes) * MIB,
+        cluster_id=state.cluster_id,
+    )
+    running = _running.setdefault(core.backups, [])
+    earlier = [backup for backup in running if backup.store == new.store]
+    running.append(new)
+    try:
+        stored = await backups_of(core, store=new.store)
+        if all(backup.id != backup_id for backup in stored):  # else this is a retry
+            gone = () if expiring is None else expiring(stored)
+            counted = {backup.id: backup for backup in (*earlier, *stored) if backup.id not in gone}
+            counted.pop(backup_id, None)
+            _check(limits, _amounts(counted.values(), new.tenant, new.cluster_id), new)
+        yield
+    finally:
+        running.remove(new)
+
+
+async def usage(core: Core, tenants: Iterable[str]) -> dict[str, BackupAmounts]:
+    """Return each limited tenant's usage: the maximum over this node's stores.
+
+    The result is empty if a store does not answer in time.
+    """
+    state = core.machine.state
+    limited = [name for name in tenants if quotas.backup_limits(state, name) != BackupAmounts()]
+    if not limited:
+        return {}
+    try:
+        async with asyncio.timeout(USAGE_SECONDS):
+            stores = [await backups_of(core, store=name) for name in core.backups.paths]
+    except (BlixardError, TimeoutError):
+        return {}
+    found = {}
+    for tenant in limited:
+        used = [_amounts(backups, tenant, state.cluster_id) for backups in stores]
+        found[tenant] = BackupAmounts(
+            backups=max((amounts.backups for amounts in used), default=0),
+            backup_mib=max((amounts.backup_mib for amounts in used), default=0),
+        )
+    return found
+
+
+def _amounts(backups: Iterable[VmBackup], tenant: str, cluster_id: str) -> BackupAmounts:
+    """Return a tenant's backup count and size.
+
+    A backup counts with the size of its disks. The space it adds to the store would depend on which
+    other backups exist, including those of other tenants.
+    """
+    sizes = [
+        -(-backup.size_bytes // MIB)
+        for backup in backups
+        if (backup.tenant, backup.cluster_id) == (tenant, cluster_id)
+    ]
+    return BackupAmounts(backups=len(sizes), backup_mib=sum(sizes))
+
+
+def _check(limits: BackupAmounts, used: BackupAmounts, new: VmBackup) -> None:
+    asked = _amounts([new], new.tenant, new.cluster_id)
+    for name in BackupAmounts.__struct_fields__:
+        limit, have, more = (getattr(amounts, name) for amounts in (limits, used, asked))
+        if limit and have + more > limit:
+            raise QuotaExceededError(
+                Code.RESOURCE_EXHAUSTED,
+                f"quota {name} of tenant {new.tenant} is {limit}: {have} used in store "
+                f"{new.store}, {more} more asked. Delete backups, or have the quota raised",
+                field="name",
+            )

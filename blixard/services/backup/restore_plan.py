@@ -1,0 +1,246 @@
+"""Builds the command that restores a VM from a backup."""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.backups.manifest import Manifest
+from blixard.foreign_vms import fitting
+from blixard.images.blobs.stored import StoredImage
+from blixard.model import command as c
+from blixard.model import requests as r
+from blixard.model import validate
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.record import ImageRecord, Restoring, VmRecord
+from blixard.model.tenant import stored as stored_tenant
+from blixard.model.vm import DesiredState, Power, VmSpec
+from blixard.model.volume import MIB
+from blixard.scheduler.backup import restores
+from blixard.scheduler.plan import plan
+from blixard.scheduler.vm import nics
+from blixard.scheduler.vm.update import Wish, given_fields
+from blixard.services.audit.service import record_denied
+from blixard.services.backup.fencing import Fence
+from blixard.services.base.context import Request
+from blixard.services.base.generated_values import draw_uuid
+from blixard.services.validation import images as checks_images
+from blixard.state.backup import restores as rules
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import why_unknown
+from blixard.state.vm import addresses
+
+
+class Return:
+    """The plan for restoring one VM. `warnings` holds the warnings of the latest `decide` call.
+
+    :param spec: the spec from the backup, with its user-data decrypted.
+    :param fence: set if the VM to replace is on another node whose host is off.
+    :raises BlixardError: if the spec is invalid, or the tenant or identity is not allowed.
+    """
+
+    def __init__(
+        self,
+        ctx: Request,
+        request: r.RestoreVmRequest,
+        found: Manifest,
+        spec: VmSpec,
+        fence: Fence | None,
+    ) -> None:
+        self._ctx, self._request, self._body = ctx, request, found.body
+        self._fence = fence
+        self.backup, self._name = found.backup, request.new_name or request.name
+        sizes = (-(-volume.content.size_bytes // MIB) for volume in found.body.volumes)
+        disks = (replace(disk, size_mib=mib) for disk, mib in zip(spec.disks, sizes, strict=True))
+        self.spec = replace(
+            spec, disks=tuple(disks), disk_mib=-(-found.body.root.size_bytes // MIB)
+        )
+        validate.stored_vm_spec(self.spec, given_fields(self.spec, ()))
+        self._old = ctx.core.state.vm(self._name) if request.replace else None
+        self._tenant = self._owner()
+        draw = ctx.core.random
+        self.is_new = self._old is None and not request.keep_identity
+        self.uuid = draw_uuid(draw) if self.is_new else (self._old or self.backup).uuid
+        self.staging_id = draw_uuid(draw)
+        self.volume_uuids = [draw_uuid(draw) for _ in spec.disks]
+        self.warnings: tuple[str, ...] = ()
+
+    def decide(self, state: ClusterState, stored: StoredImage | None = None) -> c.ImportVm:
+        """Return the restore command for the given state.
+
+        :param stored: the image, or None if it has not been read yet.
+        :raises BlixardError: if the VM cannot be restored.
+        """
+        core, old = self._ctx.core, self._replaced(state)
+        lost = old if self._fence else None
+        fit = restores.fitted(
+            state,
+            self.spec,
+            self._name,
+            # On another node, the VM keeps only the addresses that are valid there.
+            old=old if lost is None else addresses.arrived(state, replace(lost, node=core.node)),
+            same=self.uuid == self.backup.uuid,
+            discs=self._body.discs,
+            taken=frozenset(core.machine.state.volumes),
+            lost_node="" if lost is None else lost.node,
+        )
+        names = {disk.volume for disk in fit.spec.disks}
+        had = () if old is None else [disk.volume for disk in old.spec.disks]
+        going = tuple(state.volumes[name].uuid for name in had if name in names)
+        image = self._image(state, stored)
+        supposed = state if old is None else rules.without(state, old, going)
+        supposed = replace(supposed, images=supposed.images.insert(image.key, image))
+        made = plan(supposed, self._wish(fit.spec, image)).body
+        assert isinstance(made, c.CreateVm)
+        spec = made.vm.spec
+        vm = replace(
+            made.vm,
+            uuid=self.uuid,
+            disk_bytes=self._body.root.size_bytes,
+            spec=replace(
+                spec, network_config=nics.fitted(spec.network_config, self.spec.nics, spec.nics)
+            ),
+            tenant=stored_tenant(self._tenant),
+            restoring=Restoring(
+                id=self.staging_id,
+                store=self.backup.store,
+                backup=self.backup.id,
+                revision=0 if old is None else old.revision,
+                volumes=going,
+                host_is_off=UNSET if lost is None else True,
+            ),
+        )
+        volumes = zip(made.volumes, self.volume_uuids, strict=True)
+        self.warnings = fit.warnings
+        if lost is not None:
+            self.warnings += tuple(restores.takeover_warnings(state, lost))
+        return c.ImportVm(
+            image=image,
+            vm=vm,
+            volumes=tuple(replace(volume, uuid=uuid) for volume, uuid in volumes),
+            platform=made.platform,
+        )
+
+    def _owner(self) -> str:
+        asked, tenants, old = self._request.tenant, self._ctx.call.principal.tenants, self._old
+        if asked and tenants and asked not in tenants:
+            message = (
+                f"{self._ctx.call.principal.describe()} may act for {', '.join(tenants)} alone"
+            )
+            denial = BlixardError(Code.PERMISSION_DENIED, message, field="tenant")
+            record_denied(self._ctx.core, self._ctx.call, denial)
+            raise denial
+        if old is None:
+            validate.tenant(asked or self.backup.tenant)
+            return asked or self.backup.tenant
+        if (
+            asked or (old.owner if old.uuid == self.backup.uuid else self.backup.tenant)
+        ) != old.owner:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"VM {old.name} belongs to tenant {old.owner}, and backup {self.backup.id} to "
+                f"{self.backup.tenant}: name {old.owner} as the tenant, if it is to have it",
+                field="tenant",
+            )
+        if self._request.keep_identity and old.uuid != self.backup.uuid:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"VM {old.name} is not the one of backup {self.backup.id}, and keeps its own UUID: "
+                "delete it first, for that one to come back as it was",
+                field="keep_identity",
+            )
+        return old.owner
+
+    def _replaced(self, state: ClusterState) -> VmRecord | None:
+        """Return the VM to replace, if any. :raises BlixardError: if a conflict prevents that."""
+        current, original = state.vm(self._name), self._old
+        if original is None:
+            if current is not None:
+                being = "is being deleted" if current.deleting else "exists"
+                message = f"VM {self._name} {being}: restore it under a new name, or replace it"
+                message += _if_host_is_dead(state, current)
+                raise BlixardError(Code.ALREADY_EXISTS, message, field="new_name")
+            if (twin := state.vms.get(self.uuid)) is not None:
+                owner = f"VM {twin.name}" if state.vm(twin.name) else "another VM"
+                message = (
+                    f"{owner} has that identity, and two cannot: replace it, or restore a copy"
+                )
+                message += _if_host_is_dead(state, twin) if state.vm(twin.name) else ""
+                raise BlixardError(Code.ALREADY_EXISTS, message, field="keep_identity")
+            return None
+        if current is None or (current.uuid, current.owner) != (original.uuid, original.owner):
+            message = f"VM {self._name} was deleted, renamed or handed over meanwhile"
+            raise BlixardError(Code.FAILED_PRECONDITION, message, field="replace")
+        if self._fence is not None:
+            self._fence.check(state, current)
+            restores.check_takeover(
+                state,
+                current,
+                self._ctx.core.node,
+                backup_at_ms=self.backup.created_at_ms,
+                by_id=bool(self._request.backup),
+            )
+            return current
+        if reason := rules.why_not_replaced(state, current):
+            raise BlixardError(Code.FAILED_PRECONDITION, reason, field="replace")
+        if current.node != self._ctx.core.node:
+            message = f"VM {current.name} is on {current.node} now: ask again"
+            raise BlixardError(Code.UNAVAILABLE, message, retry_after=0.1)
+        if not self._request.backup:
+            restores.check_no_newer_replica(current, self.backup.created_at_ms)
+        return current
+
+    def _wish(self, spec: VmSpec, image: ImageRecord) -> Wish:
+        spec = replace(spec, image=image.key)
+        if self._request.networks:
+            spec = replace(spec, nics=fitting.on_networks(spec.nics, self._request.networks))
+        running = self._request.power is Power.RUNNING
+        return Wish(
+            spec=spec,
+            # Mark all fields as given, so that empty fields in the backup do not get defaults.
+            given=frozenset(validate.SPEC) - {"name"},
+            state=DesiredState.STARTED if running else DesiredState.STOPPED,
+            on_node=self._ctx.core.node,
+            user_data=self._ctx.core.secrets.fingerprint(spec.user_data),
+            tenant=self._tenant,
+        )
+
+    def _image(self, state: ClusterState, stored: StoredImage | None) -> ImageRecord:
+        """Return the existing image record, or a new record under the original name if free."""
+        original, core = self._body.image, self._ctx.core
+        own = ImageRecord(
+            name=original.name,
+            version=original.version,
+            sha256=original.sha256,
+            format=(stored or original).format,
+            size_bytes=(stored or original.content).size_bytes,
+            virtual_size_bytes=(stored or original).virtual_size_bytes,
+            metadata=original.metadata,
+            holders=(core.node,),
+            tenant=stored_tenant(self._tenant),
+        )
+        validate.image_name(own.name, "backup")
+        validate.image_version(own.version, "backup")
+        checks_images.metadata(own.metadata)
+        existing = state.images.get(own.key)
+        if existing is None or existing.sha256 != own.sha256:
+            existing = state.image_by_content(own.sha256)
+        if existing is not None:
+            named = replace(own, name=existing.name, version=existing.version)
+            return replace(named, metadata=existing.metadata, tenant=UNSET)
+        for candidate in (own, replace(own, name=self._name, version=f"vm-{own.sha256[:12]}")):
+            if candidate.key not in core.machine.state.images:
+                return candidate
+        raise invalid(
+            "new_name", f"its image can be neither {own.key} nor {candidate.key}: name another"
+        )
+
+
+def _if_host_is_dead(state: ClusterState, vm: VmRecord) -> str:
+    """Return a hint on restoring a VM with its identity if its node is unreachable, else ''."""
+    if not (silent := why_unknown(state, vm.node)):
+        return ""
+    return (
+        f" ({silent}; if its host is off, 'blixard vm backup restore {vm.name} --replace "
+        "--host-is-off' restores the VM on another node with its identity)"
+    )

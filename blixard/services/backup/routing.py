@@ -1,0 +1,77 @@
+"""Chooses the node that runs a backup call, and follows a VM that migrates during a backup."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable
+from contextlib import aclosing
+from typing import Any
+
+from blixard.model import requests as r
+from blixard.model.base import Value
+from blixard.model.command import INTEGRITY_LEVEL
+from blixard.model.errors import BlixardError, Code
+from blixard.services.backup.fencing import answers
+from blixard.services.base.call import Call
+from blixard.services.base.context import Core
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import why_unknown
+
+AGAIN_SECONDS = 0.2
+TRIES = 25
+
+
+def store_node(state: ClusterState, here: str, request: Any) -> str:
+    """Return the node that opens the store; by default the VM's, as a store may not be shared."""
+    if isinstance(request, r.RestoreVmRequest) and request.replace:
+        old = state.vm(request.new_name or request.name)
+        if old is not None and request.host_is_off:
+            usable = request.node in state.nodes and state.level >= INTEGRITY_LEVEL
+            return request.node if usable else here
+        if old is not None and not why_unknown(state, old.node):
+            return old.node
+        # If the VM's node is unreachable, the node chosen below fails with a hint at host_is_off.
+    if request.node:
+        named: str = request.node
+        return named if named in state.nodes else here
+    vm = state.vm(request.name)
+    return here if vm is None or why_unknown(state, vm.node) else vm.node
+
+
+async def opens_store_here(core: Core, call: Call, node: str) -> bool:
+    """Return whether to open the store here because the `node` from `store_node` has just failed.
+
+    `store_node` falls back in the same way once the state records the node as unreachable. There is
+    no fallback if the caller named the node, or if a VM is replaced in place.
+    """
+    request: Any = call.request
+    if call.asked or request.node or getattr(request, "replace", False):
+        return False
+    return not await answers(core, node)
+
+
+async def following(
+    call: Call, carry_out: Callable[[Call], AsyncGenerator[Value, None]]
+) -> AsyncGenerator[Value, None]:
+    """Yield the items of BackupVm, repeating the call on the new node if the VM migrates.
+
+    :param call: must have its request ID, from which every node derives the same backup ID.
+    """
+    tries = 0
+    while True:
+        moved = False
+        try:
+            async with aclosing(carry_out(call)) as items:
+                async for item in items:
+                    moved = isinstance(item, r.BackupVmProgress) and bool(item.moved_to)
+                    yield item
+        except BlixardError as error:
+            # After a migration, the source may be rebooting and the target may not be ready yet.
+            if error.code is not Code.UNAVAILABLE or not tries:
+                raise
+            tries -= 1
+            await asyncio.sleep(AGAIN_SECONDS)
+            continue
+        if not moved:
+            return
+        tries = TRIES

@@ -1,0 +1,247 @@
+"""Implements BackupScheduleService, which manages backup schedules and their retention."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from blixard.aiokit.blocking import in_thread
+from blixard.config.time_zones import zone_or_utc
+from blixard.model import requests as r
+from blixard.model.command import INTEGRITY_LEVEL
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.record import VmRecord
+from blixard.model.schedule import (
+    SCHEDULES_LEVEL,
+    BackupSchedule,
+    BackupScheduleSpec,
+    DropSchedule,
+    PutSchedule,
+    Retention,
+    RunState,
+    ScheduleRecord,
+)
+from blixard.model.vm_backup import VmBackup, VmBackupStore
+from blixard.scheduler.backup.due import next_turn, standing
+from blixard.services.audit.service import record_denied
+from blixard.services.authz.actions import DELETE_BACKUPS
+from blixard.services.backup.access import check_here
+from blixard.services.backup.catalog import backups_of, delete_backups
+from blixard.services.backup.scheduled_runs import author_of, deletion, retained, told
+from blixard.services.base.context import Core, Decision, Request
+from blixard.services.base.generated_values import draw_uuid
+from blixard.services.base.pages import page
+from blixard.services.base.resources import new_owner, of, of_backup
+from blixard.services.validation.schedules import as_kept, merged
+from blixard.state.backup.schedules import covered
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import why_unknown
+
+SURVEY_SECONDS = 3.0
+"""How long to wait for the nodes to report their backup stores."""
+MISSING_SHOWN = 5
+
+Stores = Mapping[str, tuple[VmBackupStore, ...]]
+
+
+async def set_backup_schedule(
+    ctx: Request, request: r.SetBackupScheduleRequest
+) -> r.BackupScheduleReply:
+    """Create or change a schedule. An identical request changes nothing, not even the author."""
+    ctx.check_level(SCHEDULES_LEVEL)
+    name, mask = request.spec.name, request.update_mask
+    given = await in_thread(lambda: as_kept(request.spec))
+    known = ctx.core.state.schedules.get(name)
+    same_store = known is not None and given.store in {"", known.spec.store}
+    stores = {} if same_store else await _survey(ctx.core)
+
+    def decide(state: ClusterState) -> Decision:
+        old = state.schedules.get(name)
+        spec = merged(BackupScheduleSpec() if old is None else old.spec, given, mask)
+        tenant = _tenant(ctx, request, old)
+        if old is not None and spec.store in {"", old.spec.store}:
+            spec = replace(spec, store=old.spec.store)
+        else:
+            spec = replace(spec, store=_store(spec.store, stores))
+        if old is not None and old.spec == spec:
+            return Decision(body=None)
+        author, revision = ctx.call.principal.told(), 0 if old is None else old.revision
+        body = PutSchedule(spec=spec, tenant=tenant, author=author, expect_revision=revision)
+        if old is None and state.level >= INTEGRITY_LEVEL:
+            body = replace(body, uuid=draw_uuid(ctx.core.random))
+        return Decision(body=body)
+
+    if request.dry_run:
+        body = decide(ctx.core.state).body
+        changed, state = body is not None, ctx.rehearse(body)
+    else:
+        changed, state = await ctx.commit(decide) is not None, ctx.core.state
+    if (record := state.schedules.get(name)) is None:  # a retry, and the schedule is deleted by now
+        return r.BackupScheduleReply(changed=changed)
+    shown = _shown(state, record, ctx.core.now_ms())
+    warnings = tuple(_warnings(shown, stores)) if changed else ()
+    return r.BackupScheduleReply(changed=changed, schedule=shown, warnings=warnings)
+
+
+async def get_backup_schedule(
+    ctx: Request, request: r.GetBackupScheduleRequest
+) -> r.BackupScheduleReply:
+    """Return a schedule with its status for each VM."""
+    state = ctx.core.state
+    shown = _shown(state, _named(state, request.name), ctx.core.now_ms())
+    return r.BackupScheduleReply(schedule=shown)
+
+
+async def list_backup_schedules(
+    ctx: Request, request: r.ListBackupSchedulesRequest
+) -> r.ListBackupSchedulesReply:
+    """List the schedules that the caller can see, sorted by name."""
+    state, now_ms = ctx.core.state, ctx.core.now_ms()
+    records = sorted(state.schedules.values(), key=lambda record: record.name)
+    wanted = (record for record in records if request.tenant in {"", record.tenant})
+    found, token = page(wanted, request, lambda record: (record.name, 0, ""))
+    # Run in a thread, because each schedule may have to scan all VMs.
+    shown = await asyncio.to_thread(
+        lambda: tuple(_shown(state, record, now_ms) for record in found)
+    )
+    return r.ListBackupSchedulesReply(schedules=shown, next_page_token=token)
+
+
+async def delete_backup_schedule(
+    ctx: Request, request: r.DeleteBackupScheduleRequest
+) -> r.BackupScheduleReply:
+    """Delete a schedule. Its backups are kept."""
+
+    def decide(state: ClusterState) -> Decision:
+        revision = _named(state, request.name).revision
+        return Decision(body=DropSchedule(name=request.name, expect_revision=revision))
+
+    await ctx.commit(decide)
+    return r.BackupScheduleReply(changed=True)
+
+
+async def prune_backup_schedule(
+    ctx: Request, request: r.PruneBackupScheduleRequest
+) -> r.PruneBackupScheduleReply:
+    """Apply a schedule's retention rules to its VMs' backups, in this node's view of the store."""
+    check_here(ctx)
+    core, schedule = ctx.core, _named(ctx.core.state, request.name)
+    store, of_vm = schedule.spec.store, dict[str, list[VmBackup]]()
+    for backup in await backups_of(core, store=store):
+        of_vm.setdefault(backup.uuid, []).append(backup)
+    verdicts, going = [], []
+    for vm in sorted(covered(core.state, schedule), key=lambda vm: vm.name):
+        found = await retained(core, schedule, of_vm.get(vm.uuid, ()))
+        verdicts += found
+        if backups := [verdict.backup for verdict in found if not verdict.kept_by]:
+            _check_may_delete(ctx, vm, backups)
+            going.append((vm, backups))
+    if request.dry_run or not going:
+        return r.PruneBackupScheduleReply(backups=tuple(verdicts))
+    for vm, backups in going:
+        await ctx.note(deletion(vm, store, backups))
+    freed = await delete_backups(
+        core, [backup for _, expired in going for backup in expired], store=store
+    )
+    return r.PruneBackupScheduleReply(
+        backups=tuple(verdicts),
+        freed_bytes=freed.freed_bytes,
+        warnings=(told(freed.hindrance, schedule),) if freed.hindrance else (),
+    )
+
+
+def _check_may_delete(ctx: Request, vm: VmRecord, backups: Sequence[VmBackup]) -> None:
+    if any(ctx.forbidden(DELETE_BACKUPS, found) for found in {of(vm), *map(of_backup, backups)}):
+        why = f"a policy forbids {ctx.call.principal.describe()} DeleteVmBackups on VM {vm.name}"
+        error = BlixardError(Code.PERMISSION_DENIED, why)
+        record_denied(ctx.core, ctx.call, error)
+        raise error
+
+
+def _named(state: ClusterState, name: str) -> ScheduleRecord:
+    if (found := state.schedules.get(name)) is None:
+        raise BlixardError(Code.NOT_FOUND, f"there is no schedule {name}", field="name")
+    return found
+
+
+def _tenant(ctx: Request, request: r.SetBackupScheduleRequest, old: ScheduleRecord | None) -> str:
+    """Return the tenant whose VMs the schedule covers; '' for all tenants."""
+    name, asked, principal = request.spec.name, request.tenant, ctx.call.principal
+    if old is None and name in ctx.core.machine.state.schedules:
+        why = f"the name {name} is taken: names are the whole cluster's, choose another"
+        raise BlixardError(Code.ALREADY_EXISTS, why, field="spec.name")
+    if old is None:
+        return new_owner(principal, asked) if principal.tenants else asked
+    if asked not in {"", old.tenant}:
+        scope = f"tenant {old.tenant}" if old.tenant else "all tenants"
+        why = f"schedule {name} has the VMs of {scope}, and stays so: make another one"
+        raise BlixardError(Code.FAILED_PRECONDITION, why, field="tenant")
+    return old.tenant
+
+
+async def _survey(core: Core) -> Stores:
+    """Return the stores of each responding node. Hung local stores are listed by name only."""
+    found = {core.node: tuple(VmBackupStore(name=name) for name in core.backups.paths)}
+
+    async def ask(node: str) -> None:
+        with suppress(BlixardError, TimeoutError):
+            async with asyncio.timeout(SURVEY_SECONDS):
+                if node == core.node:
+                    queries = map(core.backups.describe, core.backups.paths)
+                    found[node] = tuple(await asyncio.gather(*queries))
+                else:
+                    reply = await core.ask(node, r.ListVmBackupStoresRequest(node=node))
+                    assert isinstance(reply, r.ListVmBackupStoresReply)
+                    found[node] = reply.stores
+
+    await asyncio.gather(
+        *(ask(node) for node in core.state.nodes if not why_unknown(core.state, node))
+    )
+    return found
+
+
+def _store(asked: str, stores: Stores) -> str:
+    """Resolve the store's name. A default is saved by name, because stores may be added later."""
+    names = sorted({store.name for of_node in stores.values() for store in of_node})
+    if not names:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            "no node has a store for backups: name a directory in their setting backup.stores",
+            field="spec.store",
+        )
+    if not asked and len(names) > 1:
+        raise invalid("spec.store", f"missing: one of {', '.join(names)}")
+    if asked and asked not in names:
+        why = f"no node has a backup store {asked} (stores: {', '.join(names)})"
+        raise BlixardError(Code.NOT_FOUND, why, field="spec.store")
+    return asked or names[0]
+
+
+def _shown(state: ClusterState, record: ScheduleRecord, now_ms: int) -> BackupSchedule:
+    zone, author = zone_or_utc(record.spec.time_zone), author_of(record)
+    return BackupSchedule(
+        spec=record.spec,
+        tenant=record.tenant,
+        author="" if author is None else author.describe(),
+        next_at_ms=0 if record.spec.paused else next_turn(record, now_ms, zone),
+        vms=tuple(sorted(standing(state, record, now_ms, zone), key=lambda vm: vm.name)),
+    )
+
+
+def _warnings(schedule: BackupSchedule, stores: Stores) -> Iterator[str]:
+    """Yield warnings about a valid schedule that will not do what its author probably expects."""
+    spec = schedule.spec
+    if missing := [vm.name for vm in schedule.vms if vm.state is RunState.MISSING]:
+        more = " and others" if len(missing) > MISSING_SHOWN else ""
+        yield f"there is no VM {', '.join(missing[:MISSING_SHOWN])}{more} yet"
+    if spec.labels and not schedule.vms:
+        yield "no VM has these labels yet"
+    if spec.keep == Retention():
+        yield "it keeps all of its backups until the store is full: say how many to keep"
+    for node, of_node in sorted(stores.items()):
+        store = next((candidate for candidate in of_node if candidate.name == spec.store), None)
+        if problem := f"it has no store {spec.store}" if store is None else store.problem:
+            yield f"node {node} can take no backups: {problem}"

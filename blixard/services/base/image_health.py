@@ -1,0 +1,76 @@
+"""Reports the health of this node's image replicas to the replicated state.
+
+The image store's damage marks are authoritative. `report` updates the state as soon as damage is
+found or repaired, and `follow` catches up on reports that failed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+import structlog
+
+from blixard.images.store import ImageStore
+from blixard.model import command as c
+from blixard.model.record import Outcome
+from blixard.state.cluster import ClusterState
+from blixard.state.images.replicas import names_of
+from blixard.state.images.sources import sources
+
+_log = structlog.get_logger(__name__)
+
+
+class ImageHealth:
+    """Reports the replica health of one node.
+
+    :param propose: commits a command on behalf of the node itself.
+    """
+
+    def __init__(
+        self,
+        node: str,
+        images: ImageStore,
+        state: Callable[[], ClusterState],
+        propose: Callable[[c.Body], Awaitable[Outcome]],
+    ) -> None:
+        self._node = node
+        self._images = images
+        self._state = state
+        self._propose = propose
+
+    async def report(self, sha256: str, *, damaged: bool) -> bool:
+        """Record whether this node's replica is damaged. Return True if the state changed.
+
+        :raises BlixardError: if the report cannot be committed.
+        """
+        recorded = {
+            self._node in image.damaged_on
+            for image in self._state().images.values()
+            if image.sha256 == sha256 and self._node in image.holders
+        }
+        if (not damaged) not in recorded:  # no record needs to change
+            return False
+        outcome = await self._propose(
+            c.ReportImage(sha256=sha256, node=self._node, damaged=damaged)
+        )
+        # A rejection means that the last record was deleted meanwhile.
+        if outcome.code is None and damaged:
+            intact = sources(names_of(self._state(), sha256))
+            remedy = (
+                f"it comes again from {', '.join(sorted(intact))}" if intact else "import it again"
+            )
+            _log.error("an image is damaged on this node", sha256=sha256, remedy=remedy)
+        elif outcome.code is None:
+            _log.info("an image is whole again on this node", sha256=sha256)
+        return outcome.code is None
+
+    async def follow(self) -> None:
+        """Report the health of every replica that the state lists for this node.
+
+        :raises BlixardError: if the store cannot be read or a report cannot be committed.
+        """
+        held = {
+            image.sha256 for image in self._state().images.values() if self._node in image.holders
+        }
+        for sha256 in sorted(held):
+            await self.report(sha256, damaged=not await self._images.is_sound(sha256))

@@ -1,0 +1,333 @@
+"""Determines the resources that a call refers to, and the tenant of new resources. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import Any
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.operation import OperationRecord
+from blixard.model.record import ImageRecord, VmRecord
+from blixard.model.tenant import DEFAULT
+from blixard.model.vm import VmSpec
+from blixard.model.vm_backup import VmBackup
+from blixard.model.volume import VolumeRecord
+from blixard.scheduler.vm.disks import find_image
+from blixard.schema.methods import Effect
+from blixard.security.policy import CLUSTER, Resource
+from blixard.security.principal import Principal
+from blixard.services.base.call import Call
+from blixard.state.cluster import ClusterState
+
+Record = VmRecord | ImageRecord | VolumeRecord
+THING = "name"
+
+
+def resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
+    """Return the resources on which the caller needs permission.
+
+    These are the call's subject, a clone's source, newly attached volumes, and the subject as it
+    would be in a destination tenant.
+
+    :param state: the state, scoped to the caller's tenants.
+    """
+    if call.backups:
+        return tuple(dict.fromkeys(_backup(state, backup) for backup in call.backups))
+    if (node := _node(call, state)) is not None:
+        return (replace(CLUSTER, node=node),)
+    if call.method.service == "BackupScheduleService":
+        return (_schedule(call, state),)
+    find = _FINDERS.get(call.method.service)
+    if find is None:
+        return _CLUSTER
+    kind, name, record = find(state, call.request)
+    asked = getattr(call.request, "tenant", "")
+    if record is None and (operation := _named_operation(call, state)) is not None:
+        asked = operation.owner  # the operation's VM was deleted
+    volumes = _attached(state, call.request, record)
+    if record is None and (source := _source(state, call.request)) is not None:
+        labels = _labels(call.request) or labels_of(source.spec.labels)
+        clone = replace(of(source), name=name, tenant=asked or source.owner, labels=labels)
+        return of(source), clone, *volumes
+    if record is None:
+        new = call.method.effect is Effect.REPLICATED and not asked
+        tenant = home(call.principal) if new else asked
+        node, labels = getattr(call.request, "on_node", ""), _labels(call.request)
+        return Resource(kind=kind, name=name, tenant=tenant, node=node, labels=labels), *volumes
+    found, moved = of(record), getattr(call.request, "new_tenant", "")
+    if moved and moved != found.tenant:
+        return found, replace(found, tenant=moved), *volumes
+    if not asked or asked == found.tenant or kind != "image":
+        return found, *volumes
+    return found, Resource(kind=kind, name=name, tenant=asked)
+
+
+def _node(call: Call, state: ClusterState) -> str | None:
+    """Return the node that a call refers to, directly or via a multi-VM operation, or None."""
+    request: Any = call.request
+    if isinstance(request, _ABOUT_NODES):
+        return request.name
+    operation = _named_operation(call, state)
+    if operation is None or operation.plan is UNSET:
+        return None
+    return operation.source or operation.target
+
+
+def _named_operation(call: Call, state: ClusterState) -> OperationRecord | None:
+    if call.method.service != "OperationService":
+        return None
+    return state.operations.get(getattr(call.request, "id", ""))
+
+
+def awaits_backups(call: Call, state: ClusterState) -> bool:
+    """Return whether the call's resource is unknown until its handler has read the backup store.
+
+    This is the case if the request gives backup IDs, or a name that no VM currently has.
+    """
+    request: Any = call.request
+    if call.backups is not None or not isinstance(request, _ABOUT_BACKUPS):
+        return False
+    tenants = call.principal.tenants
+    if tenants and getattr(request, "tenant", "") not in {"", *tenants}:
+        return False  # denied whatever the store holds
+    ids = getattr(request, "backups", ()) or getattr(request, "backup", "")
+    return bool(ids) or (bool(request.name) and state.vm(request.name) is None)
+
+
+def of_backup(backup: VmBackup) -> Resource:
+    """Return the policy resource for a VM as it was when the backup was taken."""
+    return Resource("vm", backup.name, backup.tenant, backup.node, labels_of(backup.labels))
+
+
+def current_vm(state: ClusterState, uuid: str) -> VmRecord | None:
+    """Return the VM with a UUID, or None if it is deleted or hidden from the caller."""
+    vm = state.vms.get(uuid)
+    return None if vm is None else state.vm(vm.name)
+
+
+def _backup(state: ClusterState, backup: VmBackup) -> Resource:
+    """Return the resource to authorize for a backup: the current VM, if it still exists."""
+    vm = current_vm(state, backup.uuid)
+    return of_backup(backup) if vm is None else of(vm)
+
+
+def resolved(call: Call, state: ClusterState) -> Resource | None:
+    """Return the existing resource to record in the audit log, however the request names it."""
+    if call.backups:
+        backup = call.backups[0]
+        found = _backup(state, backup)
+        return found if backup.tenant in {"", found.tenant} else of_backup(backup)
+    if call.method.service == "BackupScheduleService":
+        schedule = _schedule(call, state)
+        return replace(schedule, kind="schedule") if schedule.name in state.schedules else None
+    record = named(call, state).get(THING)
+    return None if record is None else of(record)
+
+
+def _schedule(call: Call, state: ClusterState) -> Resource:
+    """Return a schedule's policy resource: the cluster, with the schedule's name and tenant."""
+    request: Any = call.request
+    name = getattr(getattr(request, "spec", request), "name", "")
+    if (found := state.schedules.get(name)) is not None:
+        return replace(CLUSTER, name=name, tenant=found.tenant)
+    own = home(call.principal) if call.principal.tenants else ""
+    return replace(CLUSTER, name=name, tenant=getattr(request, "tenant", "") or own)
+
+
+def of(record: Record) -> Resource:
+    """Return the policy resource for a VM, image or volume."""
+    if isinstance(record, ImageRecord):
+        return Resource(kind="image", name=record.key, tenant=record.owner)
+    if isinstance(record, VolumeRecord):
+        return Resource(kind="volume", name=record.name, tenant=record.owner, node=record.node)
+    return Resource(
+        kind="vm",
+        name=record.name,
+        tenant=record.owner,
+        node=record.node,
+        labels=labels_of(record.spec.labels),
+    )
+
+
+def labels_of(labels: Mapping[str, str]) -> tuple[str, ...]:
+    """Return labels in the form that policies use: sorted `key=value` strings."""
+    return tuple(sorted(map("=".join, labels.items()))) if labels else ()
+
+
+def _labels(request: Any) -> tuple[str, ...]:
+    spec = getattr(request, "spec", None)
+    return labels_of(spec.labels) if isinstance(spec, VmSpec) else ()
+
+
+def home(principal: Principal) -> str:
+    """Return the principal's default tenant for new resources, or '' if that is ambiguous."""
+    if not principal.tenants or DEFAULT in principal.tenants:
+        return DEFAULT
+    return principal.tenants[0] if len(principal.tenants) == 1 else ""
+
+
+def check_kept(call: Call, state: ClusterState) -> None:
+    """Reject a request that names a different tenant than the one that owns the VM or volume.
+
+    Two teams may choose the same name, and the second team must not take over the first team's VM.
+    A VM changes tenant only through `new_tenant`.
+
+    :raises BlixardError: FAILED_PRECONDITION.
+    """
+    asked = getattr(call.request, "tenant", "")
+    if isinstance(call.request, _ABOUT_BACKUPS):
+        return  # the current owner of the name need not be the owner of the backup
+    if not asked or call.method.service not in {"VmService", "VolumeService"}:
+        return
+    kind, name, record = _FINDERS[call.method.service](state, call.request)
+    moved = getattr(call.request, "new_tenant", "")
+    if record is not None and record.owner not in {asked, moved}:
+        how = "new_tenant moves it" if kind == "vm" else "it moves with its VM alone"
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{kind} {name} belongs to tenant {record.owner}: {how}",
+            field="tenant",
+        )
+
+
+def new_owner(principal: Principal, asked: str) -> str:
+    """Return a new resource's tenant. :raises BlixardError: INVALID_ARGUMENT if ambiguous."""
+    if tenant := asked or home(principal):
+        return tenant
+    raise invalid("tenant", f"missing: one of {', '.join(principal.tenants)}")
+
+
+def _vm(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
+    if isinstance(request, r.MigrateVmRequest):
+        return "vm", request.vm_name, state.vm(request.vm_name)
+    fields = request.__struct_fields__
+    name = request.spec.name if "spec" in fields else request.name if "name" in fields else ""
+    found = state.vm(name) if name else None
+    if found is None and isinstance(request, r.ApplyVmRequest) and request.new_name:
+        found = state.vm(request.new_name)  # already renamed
+    return "vm", name if found is None else found.name, found
+
+
+def _source(state: ClusterState, request: Any) -> VmRecord | None:
+    """Return the source VM of a clone request."""
+    if isinstance(request, r.CloneVmRequest):
+        return state.vm(request.name)
+    return state.vm(request.clone_of) if isinstance(request, r.ApplyVmRequest) else None
+
+
+def _attached(state: ClusterState, request: Any, record: Record | None) -> tuple[Resource, ...]:
+    """Return the existing volumes that the request newly attaches to a VM."""
+    spec = getattr(request, "spec", None)
+    if not isinstance(spec, VmSpec) or not spec.disks:
+        return ()
+    has = {disk.volume for disk in record.spec.disks} if isinstance(record, VmRecord) else set()
+    named = {disk.volume: state.volumes.get(disk.volume) for disk in spec.disks}
+    return tuple(
+        of(volume) for name, volume in named.items() if volume is not None and name not in has
+    )
+
+
+def images_used(call: Call, state: ClusterState) -> tuple[Resource, ...]:
+    """Return the images that the request newly uses as a VM's base image or in a CD-ROM drive."""
+    spec = getattr(call.request, "spec", None)
+    if call.method.service != "VmService" or not isinstance(spec, VmSpec):
+        return ()
+    _, _, record = _vm(state, call.request)
+    source = _source(state, call.request)
+    existing = record or source
+    asked = getattr(call.request, "tenant", "")
+    tenant = asked or (home(call.principal) if existing is None else existing.owner)
+    in_use: set[str] = set()
+    if isinstance(record, VmRecord):
+        in_use = {record.image, record.spec.cdrom, record.spec.drivers}
+    found = []
+    for reference in filter(None, (spec.image, spec.cdrom, spec.drivers)):
+        with suppress(BlixardError):  # the handler reports an invalid reference
+            image = find_image(state, reference, "spec", tenant)
+            if image.key not in in_use:
+                found.append(of(image))
+    return tuple(found)
+
+
+def named(call: Call, state: ClusterState) -> dict[str, Record]:
+    """Return the existing records that a call names, by request field. `THING` is the subject."""
+    find = _FINDERS.get(call.method.service)
+    if find is None:
+        return {}
+    found: dict[str, Record | None] = {THING: find(state, call.request)[2]}
+    if call.method.service == "VmService":
+        found["clone_of"] = _source(state, call.request)
+        spec = getattr(call.request, "spec", None)
+        if isinstance(spec, VmSpec):
+            found |= {f"disk {disk.volume}": state.volumes.get(disk.volume) for disk in spec.disks}
+            for field in ("image", "cdrom", "drivers"):
+                with suppress(BlixardError):  # no such image
+                    found[field] = find_image(state, getattr(spec, field), "spec", "")
+    return {part: record for part, record in found.items() if record is not None}
+
+
+def key_of(record: Record) -> str:
+    """Return the user-visible name of a record."""
+    return record.key if isinstance(record, ImageRecord) else record.name
+
+
+def uses_own_key(request: Any) -> bool:
+    """Return whether the fetch uses the node's SSH key, which may open more than the caller may."""
+    return isinstance(request, r.FetchVmImageRequest) and request.url.lower().startswith("sftp:")
+
+
+def _operation(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
+    """Return the VM of an operation, which is the resource to authorize."""
+    found = state.operations.get(getattr(request, "id", ""))
+    return ("vm", "", None) if found is None else ("vm", found.name, state.vms.get(found.vm))
+
+
+def _volume(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
+    name = request.name if "name" in request.__struct_fields__ else ""
+    return "volume", name, state.volumes.get(name)
+
+
+def _image(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
+    if isinstance(request, _IMAGE_LISTS):
+        return "image", getattr(request, "name", ""), None
+    record: ImageRecord | None
+    if request.name and request.version:
+        record = state.images.get(f"{request.name}:{request.version}")
+    elif request.name:
+        record = state.newest_image(request.name)
+    else:
+        record = state.image_by_content(getattr(request, "sha256", ""))
+    return "image", request.name if record is None else record.key, record
+
+
+_IMAGE_LISTS = (
+    r.ListVmImagesRequest,
+    r.ListVmImageCopiesRequest,
+    r.ListImageTransfersRequest,
+    r.WatchImageTransfersRequest,
+)
+_ABOUT_BACKUPS = (
+    r.ListVmBackupsRequest,
+    r.VerifyVmBackupsRequest,
+    r.DeleteVmBackupsRequest,
+    r.RestoreVmRequest,
+    r.RestoreVmDiskRequest,
+)
+_ABOUT_NODES = (
+    r.CordonNodeRequest,
+    r.UncordonNodeRequest,
+    r.DrainNodeRequest,
+    r.ReturnVmsRequest,
+)
+_CLUSTER = (CLUSTER,)
+_FINDERS: Mapping[str, Callable[[ClusterState, Any], tuple[str, str, Record | None]]] = {
+    "VmService": _vm,
+    "VolumeService": _volume,
+    "VmImageService": _image,
+    "OperationService": _operation,
+}

@@ -1,0 +1,1 @@
+"""RPCs for the cluster, its membership and its settings. Start with `service`."""

@@ -1,0 +1,57 @@
+"""Manages enrolment tokens. Clients generate the secrets and send only a hash."""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+
+from blixard.model import command as c
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.model.member import EnrolmentRecord, MemberRole
+from blixard.services.base.context import Decision, Request
+from blixard.services.views.members import enrolment
+from blixard.state.cluster import ClusterState
+
+TTL_SECONDS = 3600
+"""The default lifetime of an enrolment token."""
+
+
+async def create_enrolment(ctx: Request, request: r.CreateEnrolmentRequest) -> r.EnrolmentReply:
+    """Create a token with which hosts can join the cluster."""
+    now_ms, uses = ctx.core.now_ms(), request.uses or 1
+    record = EnrolmentRecord(
+        id=request.id,
+        secret_sha256=request.secret_sha256,
+        role=request.role or (MemberRole.VOTER if uses == 1 else MemberRole.AGENT),
+        uses_left=uses,
+        created_at_ms=now_ms,
+        expires_at_ms=now_ms + (request.ttl_seconds or TTL_SECONDS) * 1000,
+        or_agent=True if request.role is None and uses == 1 else UNSET,
+    )
+    await ctx.commit(lambda _: Decision(body=c.CreateEnrolment(enrolment=record)))
+    return _reply(ctx, request.id)
+
+
+async def list_enrolments(ctx: Request, request: r.ListEnrolmentsRequest) -> r.ListEnrolmentsReply:
+    """List all enrolment tokens, oldest first."""
+    records = sorted(ctx.core.state.enrolments.values(), key=lambda e: (e.created_at_ms, e.id))
+    return r.ListEnrolmentsReply(enrolments=tuple(map(enrolment, records)))
+
+
+async def revoke_enrolment(ctx: Request, request: r.RevokeEnrolmentRequest) -> r.EnrolmentReply:
+    """Revoke an enrolment token."""
+
+    def decide(state: ClusterState) -> Decision:
+        record = state.enrolments.get(request.id)
+        if record is None:
+            raise BlixardError(
+                Code.NOT_FOUND, f"there is no enrolment token {request.id}", field="id"
+            )
+        return Decision(body=None if record.revoked else c.RevokeEnrolment(id=request.id))
+
+    await ctx.commit(decide)
+    return _reply(ctx, request.id)
+
+
+def _reply(ctx: Request, token_id: str) -> r.EnrolmentReply:
+    return r.EnrolmentReply(enrolment=enrolment(ctx.core.state.enrolments[token_id]))

@@ -1,0 +1,67 @@
+"""Gets and sets the capacity and overcommit rules, and warns about nodes that exceed them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model import requests as r
+from blixard.model.placement import PlacementRules
+from blixard.services.base.context import Decision, Request
+from blixard.state.cluster import ClusterState
+from blixard.state.placement import capacity
+
+LIMITS = frozenset({"memory_per_mille", "cpus_per_mille", "host_memory_mib", "free_disk_per_mille"})
+
+
+async def get_placement_rules(
+    ctx: Request, request: r.GetPlacementRulesRequest
+) -> r.PlacementRulesReply:
+    """Return the rules, with a warning for each node that exceeds them."""
+    return _reply(ctx.core.state, changed=False)
+
+
+async def set_placement_rules(
+    ctx: Request, request: r.SetPlacementRulesRequest
+) -> r.PlacementRulesReply:
+    """Change the masked rules. Setting a limit enables enforcement, unless `enforced` is given."""
+    given = {name: getattr(request.rules, name) for name in request.update_mask}
+    if LIMITS & given.keys():
+        given.setdefault("enforced", True)
+
+    def decide(state: ClusterState) -> Decision:
+        ctx.check_level(c.PLACEMENT_LEVEL)
+        rules = replace(state.placement_rules, **given)
+        same = rules == state.placement_rules
+        return Decision(body=None if same else c.SetPlacementRules(rules=rules))
+
+    outcome = await ctx.commit(decide)
+    return _reply(ctx.core.state, changed=outcome is not None)
+
+
+def _reply(state: ClusterState, *, changed: bool) -> r.PlacementRulesReply:
+    rules = state.placement_rules
+    if state.level < c.PLACEMENT_LEVEL:  # not enforced until all nodes support the rules
+        rules = replace(rules, enforced=False)
+    return r.PlacementRulesReply(
+        rules=rules, changed=changed, warnings=tuple(_too_full(state, rules))
+    )
+
+
+def _too_full(state: ClusterState, rules: PlacementRules) -> Iterator[str]:
+    """Yield a warning for each exceeded limit. Running guests are never stopped for this."""
+    then = "no more can start there" if rules.enforced else "VMs that start there get a warning"
+    for name in sorted(state.nodes):
+        load = capacity.load(state, name)
+        if load.memory_mib > load.most_memory_mib:
+            yield (
+                f"guests take {load.memory_mib} MiB of node {name}, which gives them "
+                f"{load.most_memory_mib}: those that are on run on, and {then}"
+            )
+        if load.vcpus > load.most_vcpus > 0:
+            yield (
+                f"guests have {load.vcpus} virtual CPUs of node {name}, which gives them "
+                f"{load.most_vcpus}: those that are on run on, and {then}"
+            )

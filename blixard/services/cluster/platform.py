@@ -1,0 +1,75 @@
+"""Shows and raises the CPU baseline (platform): the CPU model and machine type of new VMs."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from blixard.model import command as c
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.model.platform import Platform
+from blixard.model.record import NodeRecord
+from blixard.scheduler.placement import platform as platforms
+from blixard.scheduler.placement.cpu_baseline import common_machine
+from blixard.services.base.context import Decision, Request
+from blixard.state.cluster import ClusterState
+
+
+async def get_platform(ctx: Request, request: r.GetPlatformRequest) -> r.PlatformReply:
+    """Return the current and the newest possible baseline, node capabilities and usage by VMs."""
+    return _reply(ctx.core.state, changed=False)
+
+
+async def raise_platform(ctx: Request, request: r.RaisePlatformRequest) -> r.PlatformReply:
+    """Give new VMs the newest baseline that all nodes support."""
+
+    def decide(state: ClusterState) -> Decision:
+        ctx.check_level(c.PLATFORM_LEVEL)
+        found = platforms.newest(state)
+        if found is None:
+            raise BlixardError(Code.FAILED_PRECONDITION, platforms.why_none(state))
+        current = state.platform
+        same = current is not None and platforms.same(current, found)
+        return Decision(body=None if same else c.PutPlatform(platform=found))
+
+    if request.dry_run:
+        ctx.repeated()  # a dry run also rejects an ID that another request has used
+        body = decide(ctx.core.state).body
+        ctx.rehearse(body)
+        return _reply(ctx.core.state, changed=body is not None)
+    outcome = await ctx.commit(decide)
+    return _reply(ctx.core.state, changed=outcome is not None)
+
+
+def _reply(state: ClusterState, *, changed: bool) -> r.PlatformReply:
+    current, newest = state.platform, platforms.newest(state)
+    nothing_new = newest is None or (current is not None and platforms.same(current, newest))
+    counts = Counter(vm.platform or 0 for vm in state.vms_seen())
+    nodes = sorted(state.nodes.values(), key=lambda node: node.name)
+    return r.PlatformReply(
+        changed=changed,
+        current=current,
+        newest=None if nothing_new else newest,
+        why_none="" if newest is not None else platforms.why_none(state),
+        members=tuple(_member(node, current) for node in nodes),
+        used=tuple(
+            r.PlatformUse(
+                number=number,
+                machine=state.platforms[number].machine if number else "",
+                vms=count,
+            )
+            for number, count in sorted(counts.items())
+        ),
+    )
+
+
+def _member(node: NodeRecord, current: Platform | None) -> r.PlatformMember:
+    lacks = "" if current is None else platforms.why_not_given(current, node)
+    return r.PlatformMember(
+        node=node.name,
+        accelerator=node.accelerator,
+        vendor=node.cpu.vendor if node.cpu else "",
+        cpu=node.cpu.model if node.cpu else "",
+        machine=common_machine([node.machines]),
+        lacks=lacks,
+    )

@@ -1,0 +1,1 @@
+"""RPCs that reach into a guest: the guest agent, the console and the display."""

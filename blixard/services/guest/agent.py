@@ -1,0 +1,153 @@
+"""Implements the guest agent methods of VmService: run a program, and copy files in and out.
+
+Each call is recorded in the audit log, with its program or path, before it runs.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import AsyncIterator
+from contextlib import aclosing
+from pathlib import PurePosixPath
+
+from blixard.hypervisor.contract.agent import GuestCommand, GuestExit, GuestFile, GuestOutput
+from blixard.model import command as c
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.record import VmRecord
+from blixard.model.vm import VmState
+from blixard.services.base.context import Request
+from blixard.services.guest.migrated_sessions import minding_moves
+
+EXEC_SECONDS = 60
+FILE_MODE = 0o644
+SUBJECT_CHARACTERS_MAX = 256
+
+_OFF = {VmState.CREATING, VmState.STOPPED, VmState.FAILED, VmState.DELETING}
+
+
+async def exec_in_vm(ctx: Request, request: r.ExecInVmRequest) -> AsyncIterator[r.ExecInVmReply]:
+    """Run a program in the guest, and stream its output followed by its exit status.
+
+    :raises BlixardError: see GuestAgents.run_in_guest.
+    """
+    record = await _begin(ctx, request.name, f"command={request.command[0]}")
+    command = GuestCommand(
+        argv=request.command,
+        stdin=request.stdin,
+        environment=request.environment,
+        timeout_seconds=float(request.timeout_seconds or EXEC_SECONDS),
+    )
+    lost = f"whether {command.argv[0]!r} has ended is not known, and it may still run there"
+    async with (
+        minding_moves(ctx.core, record, lost),
+        aclosing(ctx.core.guests().run_in_guest(record.uuid, command)) as outputs,
+    ):
+        async for output in outputs:
+            yield exec_item(output)
+
+
+def exec_item(output: GuestOutput | GuestExit) -> r.ExecInVmReply:
+    """Convert a program's output or exit status to a reply item."""
+    if isinstance(output, GuestOutput):
+        return r.ExecInVmReply(stdout=output.stdout, stderr=output.stderr)
+    return r.ExecInVmReply(
+        exited=True,
+        exit_code=output.exit_code,
+        signal=output.signal,
+        truncated=output.truncated,
+    )
+
+
+async def copy_to_vm(ctx: Request, request: r.CopyToVmRequest) -> r.CopyToVmReply:
+    """Write the call's body to a file in the guest, or unpack it into a directory.
+
+    :raises BlixardError: see GuestAgents.write_to_guest; INVALID_ARGUMENT if the body does not
+        have the declared size or hash.
+    """
+    body = ctx.call.body
+    assert body is not None
+    record = await _begin(ctx, request.name, _subject(request))
+    lost = f"whether {request.path or request.directory} is whole there is not known; copy it again"
+    guests, body = ctx.core.guests(), _as_declared(request, body)
+    async with minding_moves(ctx.core, record, lost):
+        if request.directory:
+            file = await guests.write_directory(record.uuid, _directory(request), body)
+        else:
+            mode = request.mode or FILE_MODE
+            file = await guests.write_to_guest(record.uuid, request.path, mode, body)
+    return r.CopyToVmReply(
+        size_bytes=file.size_bytes, mode=file.mode, sha256=file.sha256, verified=file.verified
+    )
+
+
+async def copy_from_vm(
+    ctx: Request, request: r.CopyFromVmRequest
+) -> AsyncIterator[r.CopyFromVmReply]:
+    """Stream a guest file or directory: first its metadata, then its bytes, then its hash.
+
+    :raises BlixardError: see GuestAgents.read_from_guest.
+    """
+    record = await _begin(ctx, request.name, _subject(request))
+    guests = ctx.core.guests()
+    read = guests.read_directory if request.directory else guests.read_from_guest
+    path = request.path or _directory(request)
+    async with (
+        minding_moves(ctx.core, record, f"{path} did not come whole; copy it again"),
+        aclosing(read(record.uuid, path)) as parts,
+    ):
+        async for part in parts:
+            yield copy_item(part)
+
+
+def _subject(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> str:
+    return f"directory={request.directory}" if request.directory else f"path={request.path}"
+
+
+def _directory(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> str:
+    """Return the normalized directory: ``/etc/`` and ``/etc/.`` become ``/etc``."""
+    return str(PurePosixPath(request.directory))
+
+
+def copy_item(part: GuestFile | bytes) -> r.CopyFromVmReply:
+    """Convert a file's metadata or a part of its content to a reply item."""
+    if isinstance(part, bytes):
+        return r.CopyFromVmReply(data=part)
+    return r.CopyFromVmReply(
+        size_bytes=part.size_bytes,
+        mode=part.mode,
+        done=bool(part.sha256),
+        sha256=part.sha256,
+        verified=part.verified,
+    )
+
+
+async def _begin(ctx: Request, name: str, subject: str) -> VmRecord:
+    """Check that the VM is on, record the guest access in the audit log, and return the VM."""
+    record = ctx.core.vm(name)
+    if record.state in _OFF:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"VM {record.name} is {record.state}: its guest agent answers while it runs",
+            field="name",
+        )
+    subject = subject[:SUBJECT_CHARACTERS_MAX]
+    await ctx.note(c.NoteGuestAccess(uuid=record.uuid, subject=subject))
+    return record
+
+
+async def _as_declared(
+    request: r.CopyToVmRequest, body: AsyncIterator[bytes]
+) -> AsyncIterator[bytes]:
+    """Yield the body, and raise if its size or hash differs from the request."""
+    hashed, size = hashlib.sha256(), 0
+    async for data in body:
+        hashed.update(data)
+        size += len(data)
+        if request.size_bytes and size > request.size_bytes:
+            raise invalid("size_bytes", f"more than {request.size_bytes} bytes arrived")
+        yield data
+    if request.size_bytes and size != request.size_bytes:
+        raise invalid("size_bytes", f"{size} bytes arrived, not {request.size_bytes}")
+    if request.sha256 and hashed.hexdigest() != request.sha256:
+        raise invalid("sha256", f"what arrived has the SHA-256 {hashed.hexdigest()}")

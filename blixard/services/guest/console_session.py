@@ -1,0 +1,179 @@
+"""Runs interactive serial console sessions: at most one per VM, each logged with its principal."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator
+from contextlib import aclosing, asynccontextmanager
+
+import structlog
+
+from blixard.hypervisor.contract.backend import ConsoleStream
+from blixard.model import requests as r
+from blixard.model.base import Value
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.record import VmRecord
+from blixard.model.vm import VmState
+from blixard.services.base.context import Request
+from blixard.services.guest.console import follow_log
+from blixard.services.guest.console_log import LogReader, newest_start
+from blixard.services.guest.migrated_sessions import went_to
+
+_log = structlog.get_logger(__name__)
+
+OFF = {VmState.CREATING, VmState.STOPPED, VmState.FAILED, VmState.DELETING}
+
+
+class _Session:
+    """A caller's session on a console."""
+
+    def __init__(self, holder: str) -> None:
+        self.holder = holder
+        self.successor = ""
+        self.stream: ConsoleStream | None = None
+        self.read_bytes = 0
+        self.written_bytes = 0
+
+    async def give_way(self, successor: str) -> None:
+        """End this session because `successor` takes over the console."""
+        self.successor = successor
+        if self.stream is not None:
+            await self.stream.close()
+
+
+class Consoles:
+    """The open console sessions of this node, by VM UUID."""
+
+    def __init__(self) -> None:
+        self._open: dict[str, _Session] = {}
+
+    async def converse(
+        self, ctx: Request, request: r.ConsoleInput
+    ) -> AsyncIterator[r.ConsoleChunk]:
+        """Stream the guest's output while forwarding the caller's input.
+
+        The stream ends when the guest powers off or migrates. After a migration, the last item
+        names the new node.
+
+        :raises BlixardError: FAILED_PRECONDITION if the VM is off or the console is in use;
+            CONFLICT if another caller takes it over; INVALID_ARGUMENT if a later input item sets
+            `name` or `force`.
+        """
+        record = ctx.core.vm(request.name)
+        if record.state in OFF:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"VM {record.name} is {record.state}: it has a console while it runs",
+                field="name",
+            )
+        async with self._session(ctx, record, request.force) as (session, stream):
+            # Use a plain task, because a generator must not be suspended inside a TaskGroup.
+            typing = asyncio.get_running_loop().create_task(_type(ctx, request, session, stream))
+            try:
+                async with aclosing(_printed(ctx, record, request, stream)) as printed:
+                    async for data in printed:
+                        session.read_bytes += len(data)
+                        yield r.ConsoleChunk(data=data)
+            finally:
+                typing.cancel()
+                (ended,) = await asyncio.gather(typing, return_exceptions=True)
+        if session.successor:
+            raise BlixardError(
+                Code.CONFLICT, f"{session.successor} took the console of {record.name} over"
+            )
+        if isinstance(ended, BlixardError) and ended.code is Code.INVALID_ARGUMENT:
+            raise ended
+        if node := await went_to(ctx.core, record.uuid):
+            yield r.ConsoleChunk(moved_to=node, next_byte=1)
+        elif isinstance(ended, Exception):
+            raise ended
+
+    @asynccontextmanager
+    async def _session(
+        self, ctx: Request, record: VmRecord, force: bool
+    ) -> AsyncIterator[tuple[_Session, ConsoleStream]]:
+        session = _Session(ctx.call.principal.describe())
+        before = self._open.get(record.uuid)
+        if before is not None and not force:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"{before.holder} has the console of {record.name} open: end that session, or "
+                "take it over by force",
+            )
+        # Register before the first await, so that only one of two concurrent callers succeeds.
+        self._open[record.uuid] = session
+        log = _log.bind(vm=record.name, principal=session.holder, wire=ctx.call.wire)
+        try:
+            if before is not None:
+                await before.give_way(session.holder)
+            stream = session.stream = await ctx.core.console(record.uuid, force=force)
+            try:
+                if session.successor:  # taken over while the stream was being opened
+                    await stream.close()
+                log.info("console opened", force=force, taken_from=before.holder if before else "")
+                yield session, stream
+            finally:
+                await stream.close()
+                log.info(
+                    "console closed",
+                    read_bytes=session.read_bytes,
+                    written_bytes=session.written_bytes,
+                    taken_by=session.successor,
+                )
+        finally:
+            if self._open.get(record.uuid) is session:
+                del self._open[record.uuid]
+
+
+async def _printed(
+    ctx: Request, record: VmRecord, request: r.ConsoleInput, stream: ConsoleStream
+) -> AsyncGenerator[bytes, None]:
+    """Yield the guest's live output, or its output since `from_byte`, read from the log."""
+    if not request.from_byte:
+        while data := await stream.read():
+            yield data
+        return
+    log = ctx.core.console_log(record.uuid)
+    reader = LogReader(log, *await asyncio.to_thread(newest_start, log, request.from_byte))
+    ending = asyncio.get_running_loop().create_task(_end_of(stream))
+    try:
+        async with aclosing(follow_log(reader, log.parent, ending)) as printed:
+            async for data in printed:
+                yield data
+    finally:
+        ending.cancel()
+        await asyncio.gather(ending, return_exceptions=True)
+        await asyncio.to_thread(reader.close)
+
+
+async def _end_of(stream: ConsoleStream) -> None:
+    while await stream.read():
+        continue
+
+
+async def _type(
+    ctx: Request, request: r.ConsoleInput, session: _Session, stream: ConsoleStream
+) -> None:
+    """Write the caller's input to the console. A failure ends the session."""
+    assert ctx.call.inputs is not None
+    try:
+        await _write(session, stream, request.data)
+        async for item in ctx.call.inputs:
+            await _write(session, stream, _data(item))
+    except Exception:
+        # Closing the stream wakes the reader, which then collects the error from this task.
+        await stream.close()
+        raise
+
+
+async def _write(session: _Session, stream: ConsoleStream, data: bytes) -> None:
+    if data:
+        await stream.write(data)
+        session.written_bytes += len(data)
+
+
+def _data(item: Value) -> bytes:
+    assert isinstance(item, r.ConsoleInput)
+    if item.name or item.force:
+        raise invalid("name", "only the first item names the VM; the others carry data alone")
+    return item.data

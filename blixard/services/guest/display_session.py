@@ -1,0 +1,120 @@
+"""Relays a guest's display through the API, and logs each session with its principal."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+import structlog
+
+from blixard.hypervisor.contract.display import DisplayStream
+from blixard.model import requests as r
+from blixard.model.base import Value
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.record import VmRecord
+from blixard.model.vm import Graphics
+from blixard.services.base.context import Request
+from blixard.services.guest.console_session import OFF
+from blixard.services.guest.migrated_sessions import went_to
+
+_log = structlog.get_logger(__name__)
+
+
+class _Session:
+    """The byte counters of one viewer's session."""
+
+    def __init__(self) -> None:
+        self.read_bytes = 0
+        self.written_bytes = 0
+
+
+async def converse(ctx: Request, request: r.DisplayInput) -> AsyncIterator[r.DisplayChunk]:
+    """Relay data between the caller and the display, until the display disconnects.
+
+    :raises BlixardError: FAILED_PRECONDITION if the VM is off or has no display; INVALID_ARGUMENT
+        if a later input item sets `name`; CONFLICT if the VM has migrated.
+    """
+    record = ctx.core.vm(request.name)
+    if record.state in OFF:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"VM {record.name} is {record.state}: it has a display while it runs",
+            field="name",
+        )
+    async with _session(ctx, record) as (session, stream):
+        # Use a plain task, because a generator must not be suspended inside a TaskGroup.
+        sending = asyncio.get_running_loop().create_task(_send(ctx, request, session, stream))
+        try:
+            while data := await stream.read():
+                session.read_bytes += len(data)
+                yield r.DisplayChunk(data=data)
+        finally:
+            sending.cancel()
+            (ended,) = await asyncio.gather(sending, return_exceptions=True)
+    if node := await went_to(ctx.core, record.uuid):
+        # A viewer cannot switch servers, because compressed frames depend on earlier frames.
+        raise BlixardError(
+            Code.CONFLICT, f"VM {record.name} moved to {node}: connect to its display again"
+        )
+    if isinstance(ended, Exception):
+        raise ended
+
+
+@asynccontextmanager
+async def _session(ctx: Request, record: VmRecord) -> AsyncIterator[tuple[_Session, DisplayStream]]:
+    session = _Session()
+    principal = ctx.call.principal.describe()
+    log = _log.bind(vm=record.name, principal=principal, wire=ctx.call.wire)
+    try:
+        stream = await ctx.core.display(record.uuid)
+    except BlixardError as error:
+        raise _explained(record, error) from error
+    try:
+        log.info("display opened")
+        yield session, stream
+    finally:
+        await stream.close()
+        log.info(
+            "display closed", read_bytes=session.read_bytes, written_bytes=session.written_bytes
+        )
+
+
+def _explained(record: VmRecord, error: BlixardError) -> BlixardError:
+    """Add advice to the error for a guest that runs without a display."""
+    if error.field != "graphics":
+        return error
+    first = "" if record.spec.graphics is Graphics.VNC else "give it graphics=vnc and "
+    return BlixardError(
+        Code.FAILED_PRECONDITION,
+        f"VM {record.name} was started without a display: {first}restart it",
+        field="graphics",
+    )
+
+
+async def _send(
+    ctx: Request, request: r.DisplayInput, session: _Session, stream: DisplayStream
+) -> None:
+    """Forward the caller's input to the display. A failure ends the session."""
+    assert ctx.call.inputs is not None
+    try:
+        await _write(session, stream, request.data)
+        async for item in ctx.call.inputs:
+            await _write(session, stream, _data(item))
+    except Exception:
+        # Closing the stream wakes the reader, which then collects the error from this task.
+        await stream.close()
+        raise
+
+
+async def _write(session: _Session, stream: DisplayStream, data: bytes) -> None:
+    if data:
+        await stream.write(data)
+        session.written_bytes += len(data)
+
+
+def _data(item: Value) -> bytes:
+    assert isinstance(item, r.DisplayInput)
+    if item.name:
+        raise invalid("name", "only the first item names the VM; the others carry data alone")
+    return item.data

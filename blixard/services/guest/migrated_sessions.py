@@ -1,0 +1,92 @@
+"""Detects that a guest has migrated while a console, display or guest agent call was open."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+
+from msgspec import UNSET
+
+from blixard.model.errors import BlixardError, Code
+from blixard.model.operation import MigrationWay, OperationRecord
+from blixard.model.record import VmRecord
+from blixard.services.base.context import Core
+
+DECIDED_SECONDS = 10.0
+"""How long to wait for the state to record that a guest has migrated."""
+
+_ANSWERS = {"command", "path", "timeout_seconds", "size_bytes", "sha256"}
+"""Error fields which show that the guest itself responded, and so had not migrated."""
+
+
+async def leaves(core: Core, uuid: str) -> None:
+    """Wait until a local VM has moved to another node or is deleted."""
+    async for _ in core.consensus.watch():
+        if _gone_to(core, uuid) is not None:
+            return
+
+
+async def went_to(core: Core, uuid: str) -> str:
+    """Return the node to which a disconnected guest was live-migrated, or '' if it was not.
+
+    Waits while the outcome is open, because the guest leaves this node before the state changes.
+    """
+    async for _ in core.consensus.watch():
+        if (node := _gone_to(core, uuid)) is not None:
+            return node if was_live(core, uuid) else ""
+        if not _may_be_gone(core, core.state.vms[uuid]):
+            return ""
+    return ""
+
+
+def was_live(core: Core, uuid: str) -> bool:
+    """Return whether the VM's latest migration was live. True if no migration is recorded."""
+    last = _last_move(core, uuid)
+    return last is None or last.way is MigrationWay.LIVE
+
+
+@asynccontextmanager
+async def minding_moves(core: Core, vm: VmRecord, lost: str) -> AsyncIterator[None]:
+    """Enclose a guest operation, and report a failure caused by live migration as such.
+
+    :param lost: the part of the message that tells the caller the consequences and what to do.
+    """
+    try:
+        yield
+    except BlixardError as error:
+        answered = error.field in _ANSWERS or error.code is Code.RESOURCE_EXHAUSTED
+        node = ""
+        if not answered:
+            with suppress(TimeoutError):  # the failure may be unrelated to a long migration
+                async with asyncio.timeout(DECIDED_SECONDS):
+                    node = await went_to(core, vm.uuid)
+        if not node:
+            raise
+        # Not UNAVAILABLE, which would tell the client that a retry is safe.
+        raise BlixardError(
+            Code.DEADLINE_EXCEEDED, f"VM {vm.name} moved to {node} meanwhile: {lost}"
+        ) from error
+
+
+def _gone_to(core: Core, uuid: str) -> str | None:
+    """Return the other node that now has the VM; '' if it is deleted, None if it is still here."""
+    vm = core.state.vms.get(uuid)
+    if vm is None:
+        return ""
+    return None if vm.node == core.node else vm.node
+
+
+def _may_be_gone(core: Core, vm: VmRecord) -> bool:
+    """Return whether the guest may already run on another node before the state records it."""
+    if vm.moving is UNSET:
+        return False
+    operation = core.state.operations.get(vm.moving)
+    return (
+        operation is not None and operation.sending is True and operation.way is MigrationWay.LIVE
+    )
+
+
+def _last_move(core: Core, uuid: str) -> OperationRecord | None:
+    migrations = [operation for operation in core.state.operations.values() if operation.vm == uuid]
+    return max(migrations, key=lambda operation: operation.created_at_ms, default=None)

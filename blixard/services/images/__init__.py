@@ -1,0 +1,1 @@
+"""RPCs for images and their replicas. Start with `service`."""

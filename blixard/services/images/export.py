@@ -1,0 +1,41 @@
+"""Implements ExportVmImage, which streams an image to a caller who may change images."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator
+
+from blixard.aiokit.blocking import in_thread
+from blixard.images.blobs.errors import storage_errors
+from blixard.images.blobs.read import ExtentReader
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.services.base.context import Request
+
+
+async def export_vm_image(
+    ctx: Request, request: r.ExportVmImageRequest
+) -> AsyncIterator[r.ImageExtent]:
+    """Stream an image's extents in order. The client verifies the SHA-256 from the image record.
+
+    The file cannot be deleted during the export. A slow client does not block other callers.
+    """
+    images = ctx.core.images
+    record = ctx.core.state.images.get(f"{request.name}:{request.version}")
+    if record is None:
+        raise BlixardError(
+            Code.NOT_FOUND, f"there is no image {request.name}:{request.version}", field="name"
+        )
+    async with images.hold(record.sha256) as path:
+        with storage_errors(images.root, f"read image {record.sha256}"):
+            fd = await in_thread(lambda: os.open(path, os.O_RDONLY | os.O_CLOEXEC), undo=os.close)
+        try:
+            reader = ExtentReader(fd)
+            while True:
+                with storage_errors(images.root, f"read image {record.sha256}"):
+                    extent = await in_thread(reader.next)
+                if extent is None:
+                    return
+                yield r.ImageExtent(zeros=extent.zeros, data=extent.data)
+        finally:
+            await in_thread(lambda: os.close(fd))

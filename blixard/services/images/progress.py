@@ -1,0 +1,110 @@
+"""Turns a long-running image task into a stream of progress updates."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Coroutine
+from contextlib import aclosing
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Generic, TypeVar
+
+from msgspec.structs import replace
+
+from blixard.aiokit.tasks import spawn
+from blixard.images.blobs.stored import StoredImage
+from blixard.images.blobs.verify import Progress
+from blixard.images.importing.checksums import StepProgress
+from blixard.model import requests as r
+from blixard.model.image import ImportPhase
+
+PROGRESS_SECONDS = 0.2
+
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Finished(Generic[T]):
+    """The last item of `watched`, which holds the task's result."""
+
+    result: T
+
+
+async def watched(
+    start: Callable[[Progress], Coroutine[Any, Any, T]], *, name: str, total_bytes: int
+) -> AsyncGenerator[tuple[int, int] | Finished[T], None]:
+    """Run a task, yield (bytes done, total bytes) several times per second, then its result.
+
+    Closing the generator cancels the task and waits for it to end.
+
+    :param start: starts the task, which reports progress to the callback it is given.
+    :param total_bytes: the expected total, or 0 if unknown.
+    :raises BlixardError: the task's error.
+    """
+    done = (0, total_bytes)
+
+    def progress(done_bytes: int, of_bytes: int | None) -> None:
+        nonlocal done
+        done = (done_bytes, of_bytes or total_bytes)
+
+    work = spawn(start(progress), name=name, on_failure=_seen_where_awaited)
+    try:
+        while not (await asyncio.wait({work}, timeout=PROGRESS_SECONDS))[0]:
+            yield done
+        result = await work
+    finally:
+        if not work.done():
+            work.cancel()
+            await asyncio.wait({work})
+    yield Finished(result)
+
+
+async def follow(
+    start: Callable[[Progress, StepProgress], Coroutine[Any, Any, StoredImage]],
+    *,
+    name: str,
+    total_bytes: int,
+) -> AsyncGenerator[r.ImportProgress | StoredImage, None]:
+    """Run an import with `watched`. The last item is the stored image."""
+    step = ""
+
+    def started(progress: Progress) -> Coroutine[Any, Any, StoredImage]:
+        def stepped(now: str, done_bytes: int, of_bytes: int | None) -> None:
+            nonlocal step
+            step = now
+            progress(done_bytes, of_bytes)
+
+        return start(partial(stepped, ""), stepped)
+
+    async with aclosing(watched(started, name=name, total_bytes=total_bytes)) as items:
+        async for item in items:
+            if isinstance(item, Finished):
+                size = item.result.size_bytes
+                yield progress_item(ImportPhase.RECORDING, (size, size))
+                yield item.result
+            else:
+                yield replace(progress_item(ImportPhase.COPYING, item), step=step)
+
+
+def progress_item(phase: ImportPhase, done: tuple[int, int]) -> r.ImportProgress:
+    """Return a progress item for a phase and (bytes done, total bytes)."""
+    return r.ImportProgress(phase=phase, done_bytes=done[0], total_bytes=done[1])
+
+
+def last_item(reply: r.ImageReply) -> r.ImportProgress:
+    """Return the final item of an import's stream."""
+    size = 0 if reply.image is None else reply.image.size_bytes
+    return r.ImportProgress(
+        phase=ImportPhase.DONE,
+        done_bytes=size,
+        total_bytes=size,
+        image=reply.image,
+        changed=reply.changed,
+        same_as=reply.same_as,
+        warnings=reply.warnings,
+    )
+
+
+def _seen_where_awaited(_: BaseException) -> None:
+    """Ignore a task's failure, which is raised where the task is awaited."""

@@ -1,0 +1,213 @@
+"""Derives an image record from a request and the current state. Does no I/O."""
+
+from __future__ import annotations
+
+import msgspec
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from blixard.images.blobs.stored import StoredImage
+from blixard.images.formats.manifest import digest_at_level
+from blixard.model import command as c
+from blixard.model import requests as r
+from blixard.model.base import Value
+from blixard.model.checksums import Checksums
+from blixard.model.errors import BlixardError, Code
+from blixard.model.image import Placing
+from blixard.model.record import ImageRecord, Outcome
+from blixard.model.tenant import SHARED
+from blixard.services.base import yaml_text
+from blixard.services.base.context import Decision, Request
+from blixard.services.images import sources as image_sources
+from blixard.state.cluster import ClusterState
+
+ImportRequest = r.UploadVmImageRequest | r.ShareVmImageRequest | r.FetchVmImageRequest
+
+
+class ApplyMemo(Value, frozen=True):
+    """The data that ApplyVmImage stores with its result, so that a retry gets the same reply."""
+
+    before: str
+    after: str
+
+
+def image_record(
+    ctx: Request,
+    request: ImportRequest | r.ApplyVmImageRequest,
+    stored: StoredImage,
+) -> ImageRecord:
+    """Return the record for an image in this node's store."""
+    return ImageRecord(
+        name=request.name,
+        version=request.version,
+        sha256=stored.sha256,
+        format=stored.format,
+        size_bytes=stored.size_bytes,
+        virtual_size_bytes=stored.virtual_size_bytes,
+        metadata=request.metadata,
+        holders=(ctx.core.node,),
+        tenant=_tenant(ctx, request),
+        manifest=recorded_manifest(ctx.core.state, stored),
+        source=stored.source or UNSET,
+    )
+
+
+def recorded_manifest(state: ClusterState, stored: StoredImage) -> str | UnsetType:
+    """Return the manifest digest for the record; UNSET unless all nodes support manifests."""
+    digest = digest_at_level(stored.manifest_digest, state.level)
+    return digest or UNSET if state.level >= c.PLACING_LEVEL else UNSET
+
+
+def _tenant(ctx: Request, request: ImportRequest | r.ApplyVmImageRequest) -> str | UnsetType:
+    """Return the tenant for the record, or UNSET to keep its current tenant."""
+    exists = f"{request.name}:{request.version}" in ctx.core.state.images
+    if exists and not request.tenant:
+        return UNSET
+    new = ctx.new_owner()
+    return request.tenant or new
+
+
+def leaves_shared(request: Value, state: ClusterState) -> bool:
+    """Return whether a call exports a shared image, or declares it exactly as it already is.
+
+    Neither changes anything, so both are allowed for callers who cannot change shared images. Such
+    callers can then apply the declarations that they listed or exported earlier.
+    """
+    if isinstance(request, r.ExportVmImageRequest):
+        existing = state.images.get(f"{request.name}:{request.version}")
+        return existing is not None and existing.owner == SHARED
+    return isinstance(request, r.ApplyVmImageRequest) and shared_as_it_is(request, state)
+
+
+def shared_as_it_is(request: r.ApplyVmImageRequest, state: ClusterState) -> bool:
+    """Return whether the request declares a shared image exactly as it already is."""
+    existing = state.images.get(f"{request.name}:{request.version}")
+    if request.absent or existing is None or existing.owner != SHARED:
+        return False
+    try:
+        if not is_made_of(existing, image_sources.expected(request)):
+            return False
+    except BlixardError:  # this also runs before the request is validated
+        return False
+    wanted, placed = request.placing or Placing(), existing.placed
+    return (
+        request.tenant in {"", SHARED}
+        and request.metadata in ({}, existing.metadata)
+        and all(_same(getattr(wanted, f), getattr(placed, f)) for f in request.placing_mask)
+    )
+
+
+def _same(wanted: int | tuple[str, ...], placed: int | tuple[str, ...]) -> bool:
+    """Return whether two values are equal, ignoring the order of tuples."""
+    if isinstance(wanted, int) or isinstance(placed, int):
+        return wanted == placed
+    return set(wanted) == set(placed)
+
+
+def memo_of(outcome: Outcome) -> ApplyMemo:
+    """Return the memo stored with an ApplyVmImage result."""
+    return msgspec.msgpack.decode(outcome.memo, type=ApplyMemo)
+
+
+def decide_put(state: ClusterState, record: ImageRecord, memo: ApplyMemo | None = None) -> Decision:
+    """Decide to create an image record, or to update its metadata, tenant, source or holders.
+
+    :raises BlixardError: as `check_same_content`.
+    """
+    old = state.images.get(record.key)
+    if old is not None:
+        check_same_content(old, record.sha256)
+        record = kept(record, old)
+        same = (old.metadata, old.owner, old.source) == (
+            record.metadata,
+            record.owner,
+            record.source,
+        )
+        if same and set(record.holders) <= set(old.holders):
+            return Decision(body=None)
+    encoded = b"" if memo is None else msgspec.msgpack.encode(memo)
+    owner: str | UnsetType = UNSET
+    if state.level >= c.TENANTS_LEVEL:
+        owner = record.owner if old is None else old.owner
+        record = replace(record, tenant=record.owner)
+    return Decision(body=c.PutImage(image=record, owner=owner), memo=encoded)
+
+
+def decide_place(state: ClusterState, record: ImageRecord, memo: ApplyMemo) -> Decision:
+    """Decide to change an existing image's placement. A new record includes its placement."""
+    old = state.images.get(record.key)
+    if old is None or old.placed == record.placed:
+        return Decision(body=None)
+    body = c.PlaceImage(name=old.name, version=old.version, before=old.placed, after=record.placed)
+    return Decision(body=body, memo=msgspec.msgpack.encode(memo))
+
+
+def kept(new: ImageRecord, old: ImageRecord | None) -> ImageRecord:
+    """Return the new record, with omitted fields taken from the old record."""
+    if old is None:
+        return new
+    tenant = old.tenant if new.tenant is UNSET else new.tenant
+    metadata = new.metadata or old.metadata
+    placing = old.placing if new.placing is UNSET else new.placing
+    # Several source files can have the same content. Keep the first, unless the new adds a SHA-512.
+    use_new_source = old.source is UNSET or (new.made_of.sha512 and not old.made_of.sha512)
+    source = new.source if use_new_source else old.source
+    return replace(new, metadata=metadata, tenant=tenant, placing=placing, source=source)
+
+
+def same_content(state: ClusterState, new: ImageRecord) -> str:
+    """Return ``NAME:VERSION`` of an existing image with a new image's content, or ''."""
+    existing = None if new.key in state.images else state.image_by_content(new.sha256)
+    return "" if existing is None else existing.key
+
+
+def check_same_content(record: ImageRecord, sha256: str) -> None:
+    """Raise ALREADY_EXISTS if the image's name and version are bound to different content."""
+    if record.sha256 != sha256:
+        raise BlixardError(
+            Code.ALREADY_EXISTS,
+            f"image {record.key} exists with sha256 {record.sha256}, not {sha256}; an image's "
+            "content never changes: choose another version",
+            field="version",
+        )
+
+
+def is_made_of(record: ImageRecord, sums: Checksums) -> bool:
+    """Return whether the checksums are known to match an image or its source file."""
+    source = record.made_of
+    known = sums.sha256 in {"", record.sha256, source.sha256} and sums.sha512 in {"", source.sha512}
+    return bool(sums) and known
+
+
+def check_same_source(record: ImageRecord, sums: Checksums) -> None:
+    """Raise ALREADY_EXISTS if the image is known to come from a different source file."""
+    source = record.made_of
+    if sums.sha256 not in {"", record.sha256, source.sha256}:
+        if not source.form:
+            check_same_content(record, sums.sha256)
+        had, given = f"sha256 {source.sha256}", sums.sha256
+    elif source.sha512 and sums.sha512 not in {"", source.sha512}:
+        had, given = f"sha512 {source.sha512}", sums.sha512
+    else:
+        return
+    raise BlixardError(
+        Code.ALREADY_EXISTS,
+        f"image {record.key} exists, made of a file with {had}, not {given}; an image's content "
+        "never changes: choose another version",
+        field="version",
+    )
+
+
+def wanted_text(request: r.ApplyVmImageRequest, sums: Checksums) -> str:
+    """Return the declared image as YAML, for use before its content is stored."""
+    placing = request.placing or Placing()
+    return yaml_text.dump(
+        {
+            "name": request.name,
+            "version": request.version,
+            **({"sha256": sums.sha256} if sums.sha256 else {"sha512": sums.sha512}),
+            "size_bytes": request.size_bytes,
+            "metadata": dict(sorted(request.metadata.items())),
+            **{name: value for name in request.placing_mask if (value := getattr(placing, name))},
+        }
+    )

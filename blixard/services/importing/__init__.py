@@ -1,0 +1,1 @@
+"""RPCs that import, export and adopt VMs. Start with `archive`."""

@@ -1,0 +1,129 @@
+"""Stages the extra files of an imported VM: its volumes, UEFI variables and TPM state.
+
+The files are durable on this node before the command that creates the VM is proposed. Otherwise a
+worker could find a volume without its file and create an empty file.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.disks.overlay import read_header
+from blixard.hypervisor.disks.pending import PendingFile
+from blixard.hypervisor.disks.volume_files import remove_volume
+from blixard.hypervisor.host import nvram_tpm
+from blixard.hypervisor.host.files import remove_directory
+from blixard.images.blobs.errors import storage_errors
+from blixard.model import command as c
+from blixard.model.boot_state import BootState
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import Outcome
+from blixard.model.vm import VmSpec
+from blixard.model.volume import MIB
+from blixard.services.base.context import Core
+from blixard.services.base.generated_values import draw_uuid
+
+_UNSURE = {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL}
+"""Errors after which a proposed command may still be applied."""
+
+
+class Cargo:
+    """The extra files of one VM. Create an instance with `loading`."""
+
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._uuid = draw_uuid(core.random)
+        self._files: dict[str, PendingFile] = {}
+        self._sizes: dict[str, int] = {}
+        self.boot_state = BootState()
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether there are no extra files, so that the VM could be created on any node."""
+        return not self._files and self.boot_state == BootState()
+
+    @asynccontextmanager
+    async def volume(self, name: str) -> AsyncIterator[int]:
+        """Provide an empty file, to which the block writes a volume in qcow2 format."""
+        path = self._core.files.volume(draw_uuid(self._core.random))
+        with storage_errors(path.parent, f"make the volume {name}"):
+            file = await in_thread(partial(PendingFile, path), undo=PendingFile.close)
+        self._files[name] = file
+        yield file.fd
+        with storage_errors(path.parent, f"write the volume {name}"):
+            await in_thread(file.flush)
+            header = await in_thread(partial(read_header, Path(f"/proc/self/fd/{file.fd}")))
+        assert header is not None, "it is open"
+        self.note_size(name, header.size_bytes)
+
+    def note_size(self, name: str, size_bytes: int) -> None:
+        """Record a volume's real size, which replaces the size in the description."""
+        self._sizes[name] = max(1, -(-size_bytes // MIB))
+
+    def sized(self, spec: VmSpec) -> VmSpec:
+        """Return the spec with the real sizes of the volumes."""
+        sizes = self._sizes
+        disks = (
+            replace(disk, size_mib=sizes.get(disk.volume, disk.size_mib)) for disk in spec.disks
+        )
+        return replace(spec, disks=tuple(disks))
+
+    def named_in(self, body: c.ImportVm) -> c.ImportVm:
+        """Return the command with the UUIDs under which the files are stored."""
+        volumes = tuple(
+            replace(volume, uuid=self._files[volume.name].path.stem)
+            if volume.name in self._files
+            else volume
+            for volume in body.volumes
+        )
+        return replace(body, vm=replace(body.vm, uuid=self._uuid), volumes=volumes)
+
+    async def deliver(self, spec: VmSpec, commit: Callable[[], Awaitable[Outcome]]) -> Outcome:
+        """Put the files in place and commit. Remove them if the VM was certainly not created."""
+        try:
+            with storage_errors(self._core.files.vms, f"keep the files of {spec.name}"):
+                await in_thread(partial(self._place, spec))
+        except BaseException:
+            await in_thread(self._remove)
+            raise
+        try:
+            outcome = await commit()
+        except BlixardError as error:
+            if error.code not in _UNSURE:
+                await in_thread(self._remove)
+            raise
+        if outcome.key != self._uuid:  # a concurrent duplicate of this call committed first
+            await in_thread(self._remove)
+        return outcome
+
+    def close(self) -> None:
+        """Close the files. Blocking."""
+        for file in self._files.values():
+            file.close()
+
+    def _place(self, spec: VmSpec) -> None:
+        for file in self._files.values():
+            file.publish()
+        state = self.boot_state if spec.tpm else replace(self.boot_state, tpm=b"")
+        nvram_tpm.write(self._core.files.vm(self._uuid), state, secure_boot=spec.secure_boot)
+
+    def _remove(self) -> None:
+        for file in self._files.values():
+            remove_volume(file.path)
+        remove_directory(self._core.vm_directory(self._uuid))
+
+
+@asynccontextmanager
+async def loading(core: Core) -> AsyncIterator[Cargo]:
+    """Provide an empty `Cargo`. Files that were not delivered are discarded on exit."""
+    cargo = Cargo(core)
+    try:
+        yield cargo
+    finally:
+        await in_thread(cargo.close)

@@ -1,0 +1,131 @@
+"""Detects the format of an ImportVm body, and presents the body as a plain tar stream.
+
+An archive that begins with its description is read as it arrives. A compressed archive, a zip
+archive or an archive with its description further down is first written to a temporary file.
+Decompression runs in the sandbox, because a small input can make a decoder allocate gigabytes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from typing import NamedTuple
+
+from blixard.aiokit.blocking import in_thread
+from blixard.foreign_vms import reading, tar_headers
+from blixard.foreign_vms.machine import words
+from blixard.images.formats import containers
+from blixard.images.formats.containers import Form
+from blixard.images.importing.prepare import unpack_to_tar
+from blixard.model import vm_archive
+from blixard.model.errors import BlixardError
+from blixard.model.vm_archive import refused
+from blixard.services.base.context import Core
+from blixard.services.importing.archive_reader import ArchiveReader
+from blixard.services.importing.spool import Spool, spool
+
+_PREFIX_BYTES = 64 << 10
+"""How many bytes are searched for the first file, which directories and metadata may precede."""
+_PACKED = containers.COMPRESSED | {Form.ZIP}
+
+
+class Description(NamedTuple):
+    """The archive member that describes another hypervisor's VM."""
+
+    name: str
+    data: bytes
+
+
+@asynccontextmanager
+async def receive(
+    core: Core, body: AsyncIterator[bytes], unpackers: asyncio.Semaphore
+) -> AsyncIterator[tuple[ArchiveReader, Description | None]]:
+    """Yield a reader for the archive, and the VM's description (None for an ExportVm archive).
+
+    :param unpackers: limits how many archives are unpacked concurrently.
+    :raises BlixardError: INVALID_ARGUMENT if the body is not a supported archive.
+    """
+    reader = ArchiveReader(body)
+    start = await reader.peek(vm_archive.BLOCK_BYTES)
+    form = _form(start)
+    if form not in _PACKED and _is_export(start):
+        yield reader, None
+    elif form is Form.TAR and _begins_with_description(await reader.peek(_PREFIX_BYTES)):
+        member = await reader.member()
+        assert member is not None, "the prefix has it"
+        name, size = member
+        data = await reader.whole(words(name), size, reading.DESCRIPTION_MAX)
+        yield reader, Description(name, data)
+    else:
+        async with spool(core) as archive:
+            if form is Form.TAR:
+                await archive.fill(reader.unparsed())
+            else:
+                await _unpack(core, reader, form, archive, unpackers)
+            yield ArchiveReader(archive.pieces()), await in_thread(partial(_find, archive))
+
+
+def _form(start: bytes) -> Form:
+    if tar_headers.first_name(start) is not None:
+        return Form.TAR
+    return containers.recognise(start, declared_raw=not start.startswith(b"PK"))
+
+
+def _is_export(start: bytes) -> bool:
+    """Return whether to read the body as an ExportVm archive. That reader reports unknown content.
+
+    :raises BlixardError: INVALID_ARGUMENT for a disk or a description outside an archive.
+    """
+    if (name := tar_headers.first_name(start)) is not None:
+        return name in {vm_archive.SUMS, vm_archive.MANIFEST}
+    form = _form(start)
+    if form in _PACKED:
+        raise refused(f"holds a {form} file, not a tar archive: unpack it, and import the content")
+    if form is not Form.RAW or start[510:512] == b"\x55\xaa":
+        raise refused(f"is no tar archive but a {form} disk: {reading.BARE_DISK_REMEDY}")
+    if b"Envelope" in start or b"<domain" in start:
+        raise refused("is no tar archive but a bare description: pack it with its disks, using tar")
+    return True
+
+
+def _begins_with_description(prefix: bytes) -> bool:
+    def read(offset: int, count: int) -> bytes:
+        return prefix[offset : offset + count]
+
+    with suppress(BlixardError):  # the prefix ends before the first file
+        for name, offset, size in tar_headers.members(read, len(prefix)):
+            if name.lower().endswith(".xml"):  # OVAs also contain XML files that describe no VM
+                return any(tag in read(offset, size) for tag in (b"<domain", b"Envelope"))
+            return name.lower().endswith(reading.SUFFIXES)
+    return False
+
+
+async def _unpack(
+    core: Core, reader: ArchiveReader, form: Form, target: Spool, unpackers: asyncio.Semaphore
+) -> None:
+    async with spool(core) as packed:
+        await packed.fill(reader.unparsed())
+        async with unpackers:
+            with target.errors():
+                check_space = partial(in_thread, target.check_free_space)
+                await unpack_to_tar(packed.fd, form, target.fd, check_space)
+
+
+def _find(archive: Spool) -> Description | None:
+    """Find the description in a complete archive; None for an ExportVm archive. Blocking."""
+    if _is_export(archive.read(0, vm_archive.BLOCK_BYTES)):
+        return None
+    members = list(tar_headers.members(archive.read, archive.size()))
+    for suffix in reading.SUFFIXES:
+        for name, offset, size in members:
+            if name.lower().endswith(suffix):
+                return Description(
+                    name, archive.read(offset, min(size, reading.DESCRIPTION_MAX + 1))
+                )
+    names = words(", ".join(member.name for member in members)) or "no file"
+    raise refused(
+        f"holds {names}: it has no description of a machine (.ovf, .conf or .xml), and does not "
+        f"begin with {vm_archive.SUMS} as an archive of vm export does"
+    )

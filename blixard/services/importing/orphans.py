@@ -1,0 +1,59 @@
+"""Finds orphaned VMs and volumes: those on this node that the cluster has no record of.
+
+Orphans appear when a node is removed together with its VMs and later rejoins. Their domains, disks
+and backing images are kept until an operator adopts or discards them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from pathlib import Path
+
+from blixard.hypervisor.contract.adoption import Left
+from blixard.hypervisor.disks.overlay import read_header
+from blixard.model.errors import BlixardError
+from blixard.model.foreign import ForeignDomain
+from blixard.services.base.context import Core
+
+VOLUME = "volume-"
+"""The prefix of an orphaned volume's UUID in lists of domains."""
+
+
+def left(core: Core) -> Left:
+    """Return a predicate for domains in this node's data directory that have no VM record."""
+    known, root = core.machine.state.vms, core.files.vms
+
+    def is_left(uuid: str, directory: str) -> bool:
+        return uuid not in known and Path(directory).parent == root
+
+    return is_left
+
+
+def volumes(core: Core) -> tuple[ForeignDomain, ...]:
+    """Return the volume files that have no record, each presented as a domain. Blocking."""
+    known = {volume.uuid for volume in core.machine.state.volumes.values()}
+    files = sorted(core.files.volumes.glob("*.qcow2"))
+    return tuple(
+        ForeignDomain(
+            name=f"{VOLUME}{file.stem}",
+            disk_path=str(file),
+            problem="it is a volume: blixard image import takes a copy of its file",
+            left_over=True,
+        )
+        for file in files
+        if file.stem not in known
+    )
+
+
+def bases(vm_root: Path, known: Collection[str]) -> frozenset[str]:
+    """Return the SHA-256 of each backing image of an orphaned VM's disks. Blocking."""
+    found = set()
+    for disk in vm_root.glob("*/*.qcow2"):
+        if disk.parent.name not in known:
+            try:
+                header = read_header(disk)
+            except (BlixardError, OSError):
+                continue  # a damaged disk no longer needs its backing image
+            if header is not None and header.backing_path:
+                found.add(Path(header.backing_path).name)
+    return frozenset(found)

@@ -1,0 +1,83 @@
+"""Provides temporary files for the parts of an upload that cannot be processed as a stream."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import AsyncIterator
+from contextlib import AbstractContextManager, asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+from blixard.aiokit.blocking import in_thread
+from blixard.images.blobs.errors import storage_errors
+from blixard.images.blobs.holes import data_runs, write_all
+from blixard.model.errors import BlixardError, Code
+from blixard.services.base.context import Core
+from blixard.services.importing.export import scratch
+
+FREE_BYTES_MIN = 256 << 20
+"""Spool files share a file system with the disks of running VMs, which pause when it is full."""
+_PIECE_BYTES = 1 << 20
+
+
+class Spool:
+    """An unnamed sparse file. Its methods raise BlixardError for I/O errors."""
+
+    def __init__(self, fd: int, directory: Path) -> None:
+        self.fd = fd
+        self._directory = directory
+
+    def errors(self) -> AbstractContextManager[None]:
+        """Return a context manager that translates the OSErrors of code that uses `fd`."""
+        return storage_errors(self._directory, "use a temporary file of an import")
+
+    def size(self) -> int:
+        """Return the file's length."""
+        return os.fstat(self.fd).st_size
+
+    def read(self, offset: int, count: int) -> bytes:
+        """Return `count` bytes at an offset, or fewer at the end of the file. Blocking."""
+        with self.errors():
+            return os.pread(self.fd, count, offset)
+
+    async def fill(self, pieces: AsyncIterator[bytes]) -> None:
+        """Write these bytes into the empty file."""
+        offset, pending = 0, bytearray()
+        async for piece in pieces:
+            pending += piece
+            if len(pending) >= _PIECE_BYTES:
+                await in_thread(partial(self._write, bytes(pending), offset))
+                offset += len(pending)
+                pending.clear()
+        await in_thread(partial(self._write, bytes(pending), offset))
+
+    async def pieces(self) -> AsyncIterator[bytes]:
+        """Yield the file's content from the start."""
+        for offset in range(0, self.size(), _PIECE_BYTES):
+            yield await in_thread(partial(self.read, offset, _PIECE_BYTES))
+
+    def check_free_space(self) -> None:
+        """Raise RESOURCE_EXHAUSTED if less than `FREE_BYTES_MIN` is free. Blocking."""
+        with self.errors():
+            status = os.fstatvfs(self.fd)
+        if status.f_bavail * status.f_frsize < FREE_BYTES_MIN:
+            raise BlixardError(
+                Code.RESOURCE_EXHAUSTED,
+                f"{self._directory} has no space for a temporary copy of the upload: free some "
+                "space there, and import it again",
+            )
+
+    def _write(self, data: bytes, offset: int) -> None:
+        self.check_free_space()
+        view = memoryview(data)
+        with self.errors():
+            for start, stop in data_runs(view):
+                write_all(self.fd, view[start:stop], offset + start)
+            os.ftruncate(self.fd, offset + len(data))
+
+
+@asynccontextmanager
+async def spool(core: Core) -> AsyncIterator[Spool]:
+    """Provide an empty spool file, which is removed when the block exits."""
+    async with scratch(core) as file:
+        yield Spool(file.fileno(), core.files.vms)

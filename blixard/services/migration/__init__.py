@@ -1,0 +1,1 @@
+"""RPCs for migration, drain, rebalancing and operations. Start with `operations`."""

@@ -1,0 +1,1 @@
+"""RPCs for failover and old disks. Start with `failover`."""

@@ -1,0 +1,219 @@
+"""Implements VmService/RecoverVm: failover to a replica once the guest is known not to run."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from blixard.aiokit.blocking import in_thread
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import VmRecord
+from blixard.model.vm import VmState
+from blixard.model.vm_recovery import RECOVERY_LEVEL, VmRecovery
+from blixard.scheduler.replication.failover import Planned, plan_recovery, told
+from blixard.services.backup.fencing import fencing_required, wait_until_silent
+from blixard.services.base.context import Core, Decision, Request
+from blixard.services.replication.newer_backups import newer_backup_note, newest_backup
+from blixard.services.views import records as views
+from blixard.services.views.disk_damage import why_unusable
+from blixard.state.cluster import ClusterState
+from blixard.state.failover import has_shut_itself_down
+from blixard.state.liveness import why_unknown
+
+ANSWER_SECONDS = 45.0
+"""How long a node may take to check a VM's disks and power off its guest."""
+
+_memo = msgspec.msgpack.Decoder(VmRecovery)
+
+
+async def recover_vm(ctx: Request, request: r.RecoverVmRequest) -> r.RecoverVmReply:
+    """Fail a VM over to a replica node. A dry run stops no guest and proposes nothing."""
+    core = ctx.core
+    ctx.check_level(RECOVERY_LEVEL)
+    if not request.dry_run and (known := ctx.repeated()) is not None:
+        return _reply(core, core.vm(request.name), _memo.decode(known.memo), changed=True)
+    vm = core.vm(request.name)
+    if request.from_node and request.from_node not in core.state.nodes and not _came(vm, request):
+        raise BlixardError(
+            Code.NOT_FOUND, f"there is no node {request.from_node}", field="from_node"
+        )
+    if _is_elsewhere(vm, request):
+        return _as_it_is(core, vm)
+    lost = await _lost(core, vm, request)
+    if lost == "":
+        if vm.is_recovered and not request.node and not request.from_node:
+            return _as_it_is(core, vm)
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"node {vm.node} answers, and has the disks of VM {vm.name}, which are newer than any "
+            "copy: blixard vm migrate moves it",
+            field="name",
+        )
+
+    # Evaluate now: a reachable node stops the guest below, and may report that before the commit.
+    stays_off = has_shut_itself_down(core.state, vm) if lost else None
+    backup = await newest_backup(core, vm) if vm.has_copy else None
+
+    def plan(state: ClusterState) -> Planned:
+        now = state.vms.get(vm.uuid)
+        # The fencing statement holds only for that host, and a report of loss for those disks.
+        same = now is not None and now.permit_epoch == vm.permit_epoch
+        if now is None or not same or (lost and now.revision != vm.revision):
+            raise BlixardError(Code.CONFLICT, f"VM {vm.name} changed meanwhile: look at it again")
+        if not lost and not why_unknown(state, now.node):
+            raise BlixardError(Code.FAILED_PRECONDITION, f"node {now.node} answers again")
+        found = plan_recovery(
+            state,
+            now,
+            node=request.node,
+            host_is_off=not lost,
+            force=request.force,
+            stays_off=stays_off,
+        )
+        notes = (*filter(None, [lost]), *found.told.notes)
+        if backup and backup.created_at_ms > found.told.copy_at_ms and not found.told.off_since:
+            notes = (*notes, newer_backup_note(now, backup))
+        if not lost and not request.host_is_off:
+            notes = (*notes, f"node {now.node} does not answer: the failover needs host_is_off")
+        return Planned(found.body, replace(found.told, at_ms=core.now_ms(), notes=notes))
+
+    planned = plan(core.state)
+    ctx.rehearse(planned.body)
+    if request.dry_run:
+        return _reply(core, vm, planned.told, changed=True)
+    if lost and not await _asked(core, vm, end_guest=True):
+        raise BlixardError(Code.FAILED_PRECONDITION, f"the disks of VM {vm.name} are there again")
+
+    def decide(state: ClusterState) -> Decision:
+        found = plan(state)
+        return Decision(body=found.body, memo=msgspec.msgpack.encode(found.told))
+
+    outcome = await ctx.commit(decide)
+    assert outcome is not None, "a recovery always has something to do"
+    return _reply(core, core.state.vms.get(vm.uuid, vm), _memo.decode(outcome.memo), changed=True)
+
+
+def _came(vm: VmRecord, request: r.RecoverVmRequest) -> bool:
+    """Return whether the VM failed over from `from_node`, which may have been removed since."""
+    return bool(vm.recovery and vm.recovery.source == request.from_node)
+
+
+def _is_elsewhere(vm: VmRecord, request: r.RecoverVmRequest) -> bool:
+    """Return whether the requested failover has already happened, making the call idempotent."""
+    if request.from_node:
+        return vm.node != request.from_node
+    return vm.is_recovered and vm.node == request.node
+
+
+def _as_it_is(core: Core, vm: VmRecord) -> r.RecoverVmReply:
+    if vm.recovering and vm.report.state is VmState.FAILED:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"VM {vm.name} is on {vm.node} already, but {vm.report.message}. blixard vm start "
+            f"{vm.name} tries that again",
+            field="name",
+        )
+    return _reply(core, vm, told(vm) if vm.is_recovered else None, changed=False)
+
+
+def _reply(
+    core: Core, vm: VmRecord, recovery: VmRecovery | None, *, changed: bool
+) -> r.RecoverVmReply:
+    return r.RecoverVmReply(vm=views.vm(vm, core.state), recovery=recovery, changed=changed)
+
+
+async def _lost(core: Core, vm: VmRecord, request: r.RecoverVmRequest) -> str | None:
+    """Describe the disks that the VM's node has lost; '' for none, None if it is unreachable.
+
+    An unreachable node requires `host_is_off`, except in a dry run, which starts no guest.
+
+    :raises BlixardError: if the node is unreachable and its host is not confirmed to be off.
+    """
+    if not (silent := why_unknown(core.state, vm.node)):
+        try:
+            return await lost_disks(core, vm)
+        except BlixardError as error:
+            if error.code is not Code.UNAVAILABLE:
+                raise
+            silent = f"node {vm.node} does not say whether it has the disks ({error.message})"
+    if not request.host_is_off and not request.dry_run:
+        raise fencing_required(silent, vm.name)
+    await wait_until_silent(core, vm.node, silent)
+    return None
+
+
+async def lost_disks(core: Core, vm: VmRecord) -> str:
+    """Return the disk loss that the VM's node reports, or ''. :raises BlixardError: as `_asked`."""
+    return await _asked(core, vm, end_guest=False)
+
+
+async def _asked(core: Core, vm: VmRecord, *, end_guest: bool) -> str:
+    """Query the VM's node for lost disks. :raises BlixardError: UNAVAILABLE if unreachable."""
+    request = r.CheckVmDisksRequest(name=vm.name, revision=vm.revision, end_guest=end_guest)
+    with suppress(TimeoutError):
+        async with asyncio.timeout(ANSWER_SECONDS):
+            if vm.node == core.node:
+                return (await _checked(core, request)).lost
+            while not why_unknown(core.state, vm.node):
+                try:
+                    reply = await core.ask(vm.node, request)
+                except BlixardError as error:  # stopping a guest can outlast one call's deadline
+                    if error.code is not Code.DEADLINE_EXCEEDED:
+                        raise
+                else:
+                    assert isinstance(reply, r.CheckVmDisksReply)
+                    return reply.lost
+    raise BlixardError(Code.UNAVAILABLE, f"node {vm.node} has not answered", retry_after=1.0)
+
+
+async def check_vm_disks(ctx: Request, request: r.CheckVmDisksRequest) -> r.CheckVmDisksReply:
+    """Report whether a local VM has lost a disk. Called by the node that runs the failover."""
+    return await _checked(ctx.core, request)
+
+
+async def _checked(core: Core, request: r.CheckVmDisksRequest) -> r.CheckVmDisksReply:
+    """Check a local VM's disks, and power off the guest on request if a disk is lost.
+
+    A guest keeps running after its disk file is removed. Once off, it cannot start without it.
+    """
+    await core.consensus.read_index()
+    vm = core.vm(request.name)
+    if vm.node != core.node or vm.revision != request.revision:
+        raise BlixardError(Code.CONFLICT, f"VM {vm.name} changed meanwhile: look at it again")
+    if vm.recovering:  # no guest has run here
+        failed = vm.report.state is VmState.FAILED
+        return r.CheckVmDisksReply(lost=f"on {vm.node}, {vm.report.message}" if failed else "")
+    find_missing = partial(_gone, dict(_files(core, vm)))
+    if (gone := await in_thread(find_missing)) and request.end_guest:
+        await core.end_guest(vm.uuid)
+        gone = await in_thread(find_missing)  # a step in progress may have created the file
+    if not gone:
+        return r.CheckVmDisksReply(lost=await why_unusable(core, vm, end_guest=request.end_guest))
+    return r.CheckVmDisksReply(lost=f"{vm.node} has lost {', '.join(gone)}")
+
+
+def _files(core: Core, vm: VmRecord) -> Iterator[tuple[str, Path]]:
+    """Yield the description and path of each disk that has been created for a VM."""
+    yield "the root disk", core.files.vm(vm.uuid).disk
+    for disk in vm.spec.disks:
+        if (volume := core.state.volumes[disk.volume]).made:
+            yield f"volume {volume.name}", core.files.volume(volume.uuid)
+
+
+def _gone(files: Mapping[str, Path]) -> list[str]:
+    return [description for description, path in files.items() if not _is_there(path)]
+
+
+def _is_there(path: Path) -> bool:
+    """Return whether a file exists and is not empty. An I/O error counts as a failed disk."""
+    try:
+        return path.stat().st_size > 0
+    except OSError:
+        return False

@@ -1,0 +1,58 @@
+"""Finds a backup that is newer than the replica that a failover would use."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, datetime
+
+import structlog
+
+from blixard.aiokit.tasks import spawn
+from blixard.model.errors import BlixardError
+from blixard.model.record import VmRecord
+from blixard.model.vm_backup import VmBackup
+from blixard.services.backup.catalog import backups_of
+from blixard.services.base.context import Core
+
+_log = structlog.get_logger(__name__)
+
+LOOKUP_SECONDS = 3.0
+"""The lookup timeout. A store may have failed with the VM's host, and must not delay failover."""
+
+
+async def newest_backup(core: Core, vm: VmRecord) -> VmBackup | None:
+    """Return this cluster's newest backup of the VM, from the local stores that respond in time."""
+    found: list[VmBackup] = []
+
+    async def look(store: str) -> None:
+        found.extend(await backups_of(core, vm.uuid, store=store))
+
+    lookups = [
+        spawn(look(store), name=f"backups of {vm.name}", on_failure=_log_failure)
+        for store in core.backups.paths
+    ]
+    if not lookups:
+        return None
+    try:
+        await asyncio.wait(lookups, timeout=LOOKUP_SECONDS)
+    finally:
+        for lookup in lookups:  # not awaited: closing a hung store can take long as well
+            lookup.cancel()
+    owner = (core.state.cluster_id, vm.owner)
+    own = (backup for backup in found if (backup.cluster_id, backup.tenant) == owner)
+    return max(own, key=lambda backup: backup.created_at_ms, default=None)
+
+
+def newer_backup_note(vm: VmRecord, backup: VmBackup) -> str:
+    """Return a note about the backup that explains how to use it instead of the replica."""
+    taken = datetime.fromtimestamp(backup.created_at_ms // 1000, UTC)
+    return (
+        f"backup {backup.id} of {taken:%Y-%m-%d %H:%M:%S} UTC is newer than the replica. To use "
+        f"it, stop the VM after the failover and run: blixard vm backup restore {vm.name} "
+        f"{backup.id} --store {backup.store} --replace"
+    )
+
+
+def _log_failure(error: BaseException) -> None:
+    details = None if isinstance(error, BlixardError) else error
+    _log.warning("cannot look for backups before a failover", error=str(error), exc_info=details)

@@ -1,0 +1,50 @@
+"""Validates combinations of fields in requests that clone, import or adopt a VM."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from blixard.model import requests as r
+from blixard.model import validate as v
+from blixard.model.errors import invalid
+from blixard.model.vm import DesiredState
+from blixard.scheduler.vm.update import given_fields
+
+
+def clone_vm(request: r.CloneVmRequest) -> None:
+    """Validate a CloneVm request. :raises BlixardError: INVALID_ARGUMENT."""
+    v.vm_spec(request.spec, given_fields(request.spec, request.update_mask))
+    if request.spec.image:
+        v.image_reference(request.spec.image)
+
+
+def import_changes(request: r.ImportVmRequest) -> dict[str, Any]:
+    """Return the spec fields that an import request overrides, other than the name."""
+    names = ("vcpus", "memory_mib", "disk_mib", "hostname")
+    return {name: getattr(request, name) for name in names if getattr(request, name)}
+
+
+def adopt_vm(request: r.AdoptVmRequest) -> None:
+    """Validate an AdoptVm request. :raises BlixardError: INVALID_ARGUMENT."""
+    if request.domain == request.spec.name:
+        raise invalid(
+            "spec.name",
+            "must be another than the domain's, which keeps it: rename the VM once the domain is "
+            "undefined",
+        )
+    given = given_fields(request.spec, request.update_mask)
+    if "image" in given:
+        raise invalid("spec.image", "is made of the domain's disk: leave it out")
+    v.vm_spec(request.spec, given)
+
+
+def origin(request: r.ApplyVmRequest) -> None:
+    """Validate the clone and rename fields of ApplyVm. :raises BlixardError: INVALID_ARGUMENT."""
+    given = {"clone_of": request.clone_of, "new_name": request.new_name}
+    for field, name in given.items():
+        if name and request.state is DesiredState.ABSENT:
+            raise invalid(field, "has no meaning for a VM that is to be absent")
+    if all(given.values()):
+        raise invalid("new_name", "not together with clone_of: rename it in a step of its own")
+    if request.from_snapshot and not request.clone_of:
+        raise invalid("from_snapshot", "is a snapshot of the VM to clone: name that in clone_of")

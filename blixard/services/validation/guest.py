@@ -1,0 +1,96 @@
+"""Validates requests that run programs or copy files through the guest agent."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+from blixard.hypervisor.contract.agent import ARGUMENTS_BYTES_MAX, STDIN_BYTES_MAX
+from blixard.model import requests as r
+from blixard.model import validate as v
+from blixard.model.errors import invalid
+from blixard.model.rule import Rule, optional
+
+EXEC_SECONDS_MAX = 24 * 3600
+PATH_BYTES_MAX = 4096
+MODE_MAX = 0o7777
+
+_VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,255}")
+
+
+def _command(value: tuple[str, ...], field: str) -> None:
+    if not value or not value[0]:
+        raise invalid(field, "missing: the program to run, and its arguments")
+    if value[0].startswith("-"):
+        raise invalid(field, f"{v.shown(value[0])} is an option, not a program")
+
+
+def _environment(value: Mapping[str, str], field: str) -> None:
+    for name in value:
+        if not _VARIABLE.fullmatch(name):
+            right = "letters, digits and underscores, no digit first"
+            raise invalid(field, f"{v.shown(name)} is no name of a variable: {right}")
+
+
+def _stdin(value: bytes, field: str) -> None:
+    if len(value) > STDIN_BYTES_MAX:
+        problem = f"{len(value)} bytes are too many: at most {STDIN_BYTES_MAX}"
+        raise invalid(field, f"{problem}; copy a file into the guest and read that")
+
+
+def _mode(value: int, field: str) -> None:
+    if not 0 <= value <= MODE_MAX:
+        raise invalid(field, f"{value:o} is out of range: 0 to {MODE_MAX:o}, in octal")
+
+
+def _file(value: str, field: str) -> None:
+    v.text(field, value, PATH_BYTES_MAX)
+    if not value.startswith("/") or value.endswith(("/", "/.", "/..")):
+        raise invalid(field, f"{v.shown(value)} is not the absolute path of a file")
+
+
+def _directory(value: str, field: str) -> None:
+    v.text(field, value, PATH_BYTES_MAX)
+    if not value.startswith("/"):
+        raise invalid(field, f"{v.shown(value)} is not the absolute path of a directory")
+
+
+COMMAND = Rule(_command, {"minItems": 1}, required=True)
+ENVIRONMENT = Rule(_environment, {"propertyNames": {"pattern": f"^{_VARIABLE.pattern}$"}})
+STDIN = Rule(_stdin, {"maxLength": -(-STDIN_BYTES_MAX // 3) * 4})  # in base64
+MODE = Rule(_mode, {"minimum": 0, "maximum": MODE_MAX})
+FILE = Rule(_file, {"not": {"pattern": r"/\.{0,2}$"}, **v.absolute(PATH_BYTES_MAX)}, required=True)
+PLACE = {
+    "path": optional(FILE),
+    "directory": optional(Rule(_directory, v.absolute(PATH_BYTES_MAX))),
+}
+
+
+def one_place(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> None:
+    """Require either a file or a directory. :raises BlixardError: INVALID_ARGUMENT."""
+    if not request.directory:
+        _file(request.path, "path")
+    elif request.path:
+        raise invalid("directory", "does not go together with path")
+    elif isinstance(request, r.CopyToVmRequest) and request.mode:
+        raise invalid("mode", "is for a file: those in a directory have the archive's")
+
+
+def arguments(request: r.ExecInVmRequest) -> None:
+    """Limit the size of arguments plus environment. :raises BlixardError: INVALID_ARGUMENT."""
+    size = sum(_size("command", argument) for argument in request.command)
+    for name, value in request.environment.items():
+        size += len(name) + _size(f"environment.{name}", value)
+    if size > ARGUMENTS_BYTES_MAX:
+        problem = f"with the environment {size} bytes are too many: at most {ARGUMENTS_BYTES_MAX}"
+        raise invalid("command", f"{problem}; copy a file into the guest and name it")
+
+
+def _size(field: str, text: str) -> int:
+    """Return an argument's size in bytes. Errors never quote it, because it may be a secret."""
+    if "\0" in text:
+        raise invalid(field, "must be text without NUL characters")
+    try:
+        return len(text.encode()) + 1
+    except UnicodeEncodeError:
+        raise invalid(field, "must be text that UTF-8 can hold") from None

@@ -1,0 +1,25 @@
+"""Validates the cluster's capacity and overcommit rules."""
+
+from __future__ import annotations
+
+from blixard.model import requests as r
+from blixard.model.errors import invalid
+from blixard.model.placement import PlacementRules
+from blixard.model.rule import Rule, check_fields
+from blixard.services.validation.images import count, mask
+
+LIMITS = {
+    "memory_per_mille": count(1_000_000),
+    "cpus_per_mille": count(10_000_000),
+    "host_memory_mib": count(2**24),
+    "free_disk_per_mille": count(900),
+}
+PLACEMENT_MASK = mask(PlacementRules.__struct_fields__)
+PLACEMENT_RULES = Rule(lambda value, field: check_fields(value, LIMITS, f"{field}."))
+
+
+def placement_rules(request: r.SetPlacementRulesRequest) -> None:
+    """Reject limits of zero, which let no VM start. :raises BlixardError: INVALID_ARGUMENT."""
+    for name in ("memory_per_mille", "cpus_per_mille"):
+        if name in request.update_mask and getattr(request.rules, name) < 1:
+            raise invalid(f"rules.{name}", "0 is too small: no VM could start; at least 1")

@@ -1,0 +1,41 @@
+"""Defines the validation rules for policy and quota requests."""
+
+from __future__ import annotations
+
+from blixard.model.errors import invalid
+from blixard.model.governing import LIMIT_MAX, POLICY_BYTES_MAX, Amounts, BackupAmounts
+from blixard.model.rule import Rule, check_fields, or_empty
+from blixard.state.access.quotas import EVERY
+
+
+def _text(value: str, field: str) -> None:
+    """Check only the length of a policy. Cedar validates the content."""
+    size = len(value.encode())
+    if size > POLICY_BYTES_MAX:
+        raise invalid(field, f"{size} bytes are too many: at most {POLICY_BYTES_MAX}")
+
+
+def _limit(value: int, field: str) -> None:
+    if not 0 <= value <= LIMIT_MAX:
+        raise invalid(field, f"{value} is out of range: 0 (no limit) to {LIMIT_MAX}")
+
+
+def quota_of(tenant: Rule) -> Rule:
+    """Return a rule that accepts a tenant, or `EVERY` for the default quota."""
+
+    def check(value: str, field: str) -> None:
+        if value != EVERY:
+            tenant.check(value, field)
+
+    return Rule(check, or_empty(tenant.keywords, EVERY))
+
+
+POLICY_TEXT = Rule(_text, {"maxLength": POLICY_BYTES_MAX})
+AMOUNTS = dict.fromkeys(
+    Amounts.__struct_fields__, Rule(_limit, {"minimum": 0, "maximum": LIMIT_MAX})
+)
+LIMITS = Rule(lambda value, field: check_fields(value, AMOUNTS, f"{field}."))
+BACKUP_AMOUNTS = dict.fromkeys(BackupAmounts.__struct_fields__, AMOUNTS["vms"])
+BACKUP_LIMITS = Rule(
+    lambda value, field: None if value is None else check_fields(value, BACKUP_AMOUNTS, f"{field}.")
+)

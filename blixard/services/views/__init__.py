@@ -1,0 +1,1 @@
+"""Converts replicated records into the values that the API returns. Start with `records`."""

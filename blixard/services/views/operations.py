@@ -1,0 +1,101 @@
+"""Builds the API views of operations. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model.operation import (
+    Operation,
+    OperationRecord,
+    OperationStep,
+    Progress,
+    StepRecord,
+    StepState,
+)
+from blixard.reconcile.migration.deadlines import awaited_node, why_waiting
+from blixard.scheduler.migration import estimate as move_time
+from blixard.state.cluster import ClusterState
+
+
+def view(record: OperationRecord, state: ClusterState) -> Operation:
+    """Return the view of an operation. A multi-VM operation includes its migrations' progress."""
+    operation = _view(record)
+    if record.plan is UNSET:
+        if not (waiting := why_waiting(state, record)):
+            return operation
+        return replace(
+            operation, message=waiting, seconds_left=0, waits_for=awaited_node(state, record)
+        )
+    steps = tuple(_step(step, state) for step in record.plan.steps)
+    progress, left = _together(record.plan.steps, steps, state), 0
+    if not record.ended and (missing := progress.bytes_total - progress.bytes_done) > 0:
+        rate = progress.bytes_per_second
+        left = -(-missing // rate) if rate else move_time.expected(state, record, missing).seconds
+    return replace(operation, tenant="", steps=steps, progress=progress, seconds_left=left)
+
+
+def _view(record: OperationRecord) -> Operation:
+    progress = record.progress
+    left = progress.bytes_total - progress.bytes_done
+    rate = progress.bytes_per_second
+    return Operation(
+        id=record.id,
+        kind=record.kind,
+        state=record.state,
+        name=record.name,
+        source=record.source,
+        target=record.target,
+        way=record.way,
+        message=record.message,
+        notes=record.notes,
+        progress=progress,
+        seconds_left=-(-left // rate) if rate and left > 0 and not record.ended else 0,
+        principal=record.principal,
+        created_at_ms=record.created_at_ms,
+        since_ms=record.since_ms,
+        cancelling=record.cancel is not UNSET and not record.ended,
+        tenant=record.owner,
+        part_of=record.part_of or "",
+    )
+
+
+def _step(step: StepRecord, state: ClusterState) -> OperationStep:
+    """Return the view of a step, preferring its migration's byte count to the plan's estimate."""
+    known = _progress(step, state).bytes_total or step.bytes
+    return OperationStep(
+        name=step.name,
+        way=step.way,
+        target=step.target,
+        reason=step.reason,
+        state=step.state,
+        operation=step.operation or "",
+        bytes=known or 0,
+    )
+
+
+def _progress(step: StepRecord, state: ClusterState) -> Progress:
+    """Return the progress of a step's migration; empty if the step has no migration."""
+    move = None if step.operation is UNSET else state.operations.get(step.operation)
+    return Progress() if move is None else move.progress
+
+
+def _together(
+    records: Iterable[StepRecord], steps: Iterable[OperationStep], state: ClusterState
+) -> Progress:
+    """Return the combined progress of all migrations. The downtime is the maximum."""
+    done = total = rate = downtime = 0
+    for record, step in zip(records, steps, strict=True):
+        progress = _progress(record, state)
+        total += step.bytes
+        done += step.bytes if step.state is StepState.DONE else progress.bytes_done
+        rate += progress.bytes_per_second if step.state is StepState.RUNNING else 0
+        downtime = max(downtime, progress.downtime_ms)
+    return Progress(
+        bytes_done=min(done, total),
+        bytes_total=total,
+        bytes_per_second=rate,
+        downtime_ms=downtime,
+    )

@@ -1,0 +1,299 @@
+"""Converts state records to API objects, and to the YAML texts used for diffs."""
+
+from __future__ import annotations
+
+import time
+from enum import Enum
+from functools import cache, lru_cache
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from blixard.model import hardware, quiesce
+from blixard.model.cluster import Node, Token
+from blixard.model.image import Image
+from blixard.model.placement import GROUPS, PlacementSpec
+from blixard.model.record import ImageRecord, NodeRecord, TokenRecord, VmRecord
+from blixard.model.snapshot import SnapshotRecord
+from blixard.model.standby import Protect
+from blixard.model.tenant import DEFAULT
+from blixard.model.vm import Power, Vm, VmSnapshot, VmSpec, VmState, VmStatus
+from blixard.model.vm_fields import BY_NAME, differing
+from blixard.model.volume import Volume, VolumeRecord, VolumeState
+from blixard.scheduler.placement.filters import why_elsewhere
+from blixard.scheduler.vm.update import Declared
+from blixard.services.base.yaml_text import dump
+from blixard.services.views.replication import protection
+from blixard.state.cluster import ClusterState
+from blixard.state.images.sources import holders_of, sources_of
+from blixard.state.liveness import silent_since, why_unknown
+from blixard.state.migration.drain import node_state
+from blixard.state.placement.capacity import load
+from blixard.state.placement.cordons import why_off
+from blixard.state.replication import split_brains
+from blixard.state.vm import disk_damage
+
+_EMPTY = VmSpec()
+_DECLARED = {Power.RUNNING: "started", Power.STOPPED: "stopped", Power.PAUSED: "paused"}
+
+
+def status(record: VmRecord, state: ClusterState) -> VmStatus:
+    """Return a VM's status. The state is UNKNOWN while the VM's node is unreachable."""
+    report = record.report
+    split_brain = split_brains.describe(state, record.uuid)
+    known = _moving(record, state), why_off(state, record), report.message, split_brain
+    seen = VmStatus(
+        state=record.state,
+        message="; ".join(filter(None, (*known, why_elsewhere(state, record)))),
+        addresses=report.addresses,
+        since_ms=record.since_ms,
+        reboot_required=record.reboot_required,
+        agent_connected=report.agent_connected is True,
+        vcpus=0 if report.vcpus is msgspec.UNSET else report.vcpus,
+        memory_mib=0 if report.memory_mib is msgspec.UNSET else report.memory_mib,
+        machine=report.machine or "",
+        protection=protection(record, state, time.time_ns() // 1_000_000),
+        disk_damage=disk_damage.described(disk_damage.known_damage(record)),
+    )
+    if not (why := why_unknown(state, record.node)):
+        return seen
+    before = f"it was {seen.state.value}" + (f" ({seen.message})" if seen.message else "")
+    return replace(
+        seen,
+        state=seen.state if record.deleting else VmState.UNKNOWN,
+        message=f"{why}; before, {before}",
+        since_ms=silent_since(state, record.node),
+    )
+
+
+def _moving(record: VmRecord, state: ClusterState) -> str:
+    """Describe the migration in progress for a VM; return '' if there is none."""
+    operation = None if record.moving is msgspec.UNSET else state.operations.get(record.moving)
+    return (
+        ""
+        if operation is None
+        else f"moves from {operation.source} to {operation.target} (operation {operation.id})"
+    )
+
+
+def gone_vm(uuid: str, name: str) -> Vm:
+    """Return a placeholder for a VM that was deleted between a change and its reply."""
+    message = "it has been deleted since: only its name and UUID are known"
+    return Vm(
+        uuid=uuid, spec=VmSpec(name=name), status=VmStatus(state=VmState.DELETING, message=message)
+    )
+
+
+def vm(record: VmRecord, state: ClusterState) -> Vm:
+    """Return the API view of a VM, without its secrets."""
+    return Vm(
+        uuid=record.uuid,
+        spec=replace(record.spec, user_data=""),
+        status=status(record, state),
+        node=record.node,
+        power=record.power,
+        image=record.image,
+        image_sha256=record.image_sha256,
+        user_data_sha256=record.user_data_fingerprint,
+        revision=record.revision,
+        created_at_ms=record.created_at_ms,
+        snapshots=tuple(snapshot(kept) for kept in record.kept_snapshots),
+        reverting_to="" if record.reverting_to is None else record.reverting_to.snapshot,
+        tenant=record.owner,
+        platform=record.platform or 0,
+        home=record.home or "",
+    )
+
+
+def snapshot(record: SnapshotRecord) -> VmSnapshot:
+    """Return the API view of a snapshot. The disk size is rounded up to MiB, as in the spec."""
+    return VmSnapshot(
+        name=record.name,
+        description=record.description,
+        state=record.state,
+        created_at_ms=record.created_at_ms,
+        memory=record.memory,
+        power=record.power,
+        disk_mib=-(-record.disk_bytes // (1024 * 1024)),
+        code="" if record.code is None else record.code.value,
+        message=record.message,
+    )
+
+
+def vm_text(declared: Declared | None) -> str:
+    """Return a VM's declared state as YAML, in field table order; '' if there is no VM."""
+    if declared is None:
+        return ""
+    spec, power, fingerprint, tenant, home = declared
+    entries = _empty_entries().copy()
+    for field in differing(_EMPTY, spec):
+        entries[field.name] = _spec_entry(field.name, getattr(spec, field.name))
+    if fingerprint:
+        entries["user_data"] = _entry("user_data", f"hmac-sha256:{fingerprint}")
+    if tenant:
+        entries["tenant"] = _entry("tenant", tenant)
+    if home:
+        entries["node"] = _entry("node", home)
+    return _entry("state", _DECLARED[power]) + "".join(entries.values())
+
+
+@cache
+def _empty_entries() -> dict[str, str]:
+    """Return the entries of an empty spec, cached because most fields have their default."""
+    return {name: _spec_entry(name, getattr(_EMPTY, name)) for name in BY_NAME}
+
+
+def _spec_entry(name: str, value: Any) -> str:
+    """Return a field's YAML entry, or '' if the field is omitted. User-data is never shown."""
+    if name == "user_data":
+        value = ""
+    elif name == "labels":
+        value = tuple(sorted(value.items()))
+    elif name == "placement":
+        value = _said(value)
+    elif name == "protect":
+        return _entry(name, value) if value.copies else ""
+    elif name in (*hardware.FIELDS, *quiesce.FIELDS) and value == BY_NAME[name].default:
+        return ""
+    return _entry(name, value)
+
+
+def _said(placement: PlacementSpec) -> tuple[tuple[str, tuple[Any, ...]], ...]:
+    """Return the non-empty placement rules as hashable pairs."""
+    labels = tuple(sorted(placement.node_labels.items()))
+    fields = (*((name, getattr(placement, name)) for name in GROUPS), ("node_labels", labels))
+    return tuple((name, value) for name, value in fields if value)
+
+
+@lru_cache(maxsize=4096)  # these texts are made for every ApplyVm, and most entries are alike
+def _entry(name: str, value: Any) -> str:
+    """Return one YAML entry. Mappings are passed as pairs, because the cache needs hashables."""
+    match value:
+        case Enum():
+            value = value.value
+        case Protect():
+            value = msgspec.structs.asdict(value)
+        case tuple() if name == "nics":
+            value = [
+                {"network": nic.network, "mac": nic.mac}
+                | ({"address": nic.address} if nic.address else {})
+                | ({"forwards": msgspec.to_builtins(list(nic.forwards))} if nic.forwards else {})
+                for nic in value
+            ]
+        case tuple() if name == "disks":
+            value = [msgspec.structs.asdict(disk) for disk in value]
+        case tuple() if name == "placement":
+            value = {
+                rule: dict(values) if rule == "node_labels" else list(values)
+                for rule, values in value
+            }
+        case tuple():
+            value = dict(value)
+    return dump({name: value})
+
+
+def _image_users(record: ImageRecord, state: ClusterState) -> int:
+    """Count the VMs that block deleting an image, excluding users of other names for its data."""
+    users = state.users_of(record.sha256)
+    if users and sum(other.sha256 == record.sha256 for other in state.images.values()) > 1:
+        named = (f"{record.name}:{record.version}", record.sha256)
+        return sum(named in user.images for user in users)
+    return len(users)
+
+
+def image(record: ImageRecord, state: ClusterState) -> Image:
+    """Return the API view of an image, with the number of VMs that use it."""
+    holders = holders_of(state, record.sha256)
+    damaged_on = holders - sources_of(state, record.sha256)
+    return Image(
+        name=record.name,
+        version=record.version,
+        sha256=record.sha256,
+        format=record.format,
+        size_bytes=record.size_bytes,
+        virtual_size_bytes=record.virtual_size_bytes,
+        metadata=record.metadata,
+        holders=tuple(sorted({*record.holders, *holders})),
+        created_at_ms=record.created_at_ms,
+        used_by=_image_users(record, state),
+        damaged_on=tuple(sorted({*record.damaged_on, *damaged_on})),
+        tenant=record.owner,
+        placing=record.placed,
+        source=record.source or None,
+    )
+
+
+def image_text(record: ImageRecord) -> str:
+    """Return an image's declared state as YAML, omitting a default tenant and placement."""
+    tenant = {} if record.owner == DEFAULT else {"tenant": record.owner}
+    placed = msgspec.structs.asdict(record.placed)
+    return dump(
+        {
+            "name": record.name,
+            "version": record.version,
+            "sha256": record.sha256,
+            "size_bytes": record.size_bytes,
+            "metadata": dict(sorted(record.metadata.items())),
+            **tenant,
+            **{key: value for key, value in placed.items() if value},
+        }
+    )
+
+
+def volume(record: VolumeRecord, holder: VmRecord | None) -> Volume:
+    """Return the API view of a volume. `holder` is the VM to which it is attached."""
+    damage = "" if holder is None else disk_damage.of_volume(holder, record.name)
+    return Volume(
+        name=record.name,
+        uuid=record.uuid,
+        node=record.node,
+        size_mib=record.size_mib,
+        seen_mib=record.report.size_mib,
+        state=VolumeState.FAILED if damage else record.state,
+        message=damage or record.report.message,
+        attached_to="" if holder is None else holder.name,
+        revision=record.revision,
+        created_at_ms=record.created_at_ms,
+        tenant=record.owner,
+    )
+
+
+def volume_text(record: VolumeRecord | None) -> str:
+    """Return a volume's declared state as YAML; '' if there is no volume."""
+    return "" if record is None else dump({"name": record.name, "size_mib": record.size_mib})
+
+
+def node(record: NodeRecord, state: ClusterState) -> Node:
+    """Return the API view of a node, with its VM count and cordon state."""
+    cordon = state.cordons.get(record.name)
+    return Node(
+        name=record.name,
+        version=record.version,
+        cpus=record.cpus,
+        memory_mib=record.memory_mib,
+        accelerator=record.accelerator,
+        hypervisor=record.hypervisor,
+        address=record.address,
+        labels=record.labels,
+        vms=len(state.vms_on(record.name)),
+        networks=record.all_networks,
+        state=node_state(state, record.name),
+        reason="" if cordon is None else cordon.reason,
+        load=load(state, record.name),
+        silent_since_ms=silent_since(state, record.name),
+    )
+
+
+def token(record: TokenRecord) -> Token:
+    """Return the API view of a token, without the hash of its secret."""
+    return Token(
+        id=record.id,
+        name=record.name,
+        role=record.role,
+        created_at_ms=record.created_at_ms,
+        expires_at_ms=record.expires_at_ms,
+        revoked=record.revoked,
+        tenants=() if record.tenants is msgspec.UNSET else record.tenants,
+        delegated=record.delegated is True,
+    )

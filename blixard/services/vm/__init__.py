@@ -1,0 +1,1 @@
+"""RPCs for VMs, snapshots and volumes. Start with `service`."""

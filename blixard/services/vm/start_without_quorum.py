@@ -1,0 +1,61 @@
+"""Implements NodeService/StartVmAlone, which starts a VM on its node without quorum."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, datetime
+
+from msgspec import UNSET
+
+from blixard.aiokit.blocking import in_thread
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import VmRecord
+from blixard.services.audit.service import record_alone
+from blixard.services.base.context import Core, Request
+from blixard.services.views import records as views
+
+ANSWER_SECONDS = 5.0
+"""How long to wait for a quorum. If the cluster has quorum, the call is rejected."""
+
+
+async def start_vm_alone(ctx: Request, request: r.StartVmAloneRequest) -> r.VmReply:
+    """Start the VM on this node. The caller accepts the risk of a split brain."""
+    core = ctx.core
+    vm = core.vm(request.name)
+    if why := _why_not(core, vm):
+        raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
+    if await _decides(core):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"the cluster has its majority: start {vm.name} the usual way",
+            field="name",
+        )
+    record_alone(core, ctx.call, vm)
+    await in_thread(core.audit.flush)
+    now = datetime.fromtimestamp(core.now_ms() / 1000, UTC)
+    caller = ctx.call.principal.describe()
+    await core.start_alone(
+        vm, f"started without the cluster by {caller} at {now:%Y-%m-%d %H:%M:%S}Z"
+    )
+    return r.VmReply(vm=views.vm(vm, core.state))
+
+
+def _why_not(core: Core, vm: VmRecord) -> str:
+    if vm.node != core.node:
+        return f"VM {vm.name} is on {vm.node}: only there it can start alone"
+    if vm.deleting:
+        return f"VM {vm.name} is being deleted"
+    if vm.moving is not UNSET:
+        return f"VM {vm.name} is being moved, and may be whole on the other host alone"
+    return ""
+
+
+async def _decides(core: Core) -> bool:
+    """Return whether the cluster has quorum."""
+    try:
+        async with asyncio.timeout(ANSWER_SECONDS):
+            await core.consensus.read_index()
+    except (TimeoutError, BlixardError):
+        return False
+    return True

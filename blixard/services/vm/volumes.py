@@ -1,0 +1,170 @@
+"""Implements VolumeService, which creates, resizes, deletes and lists volumes."""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+
+from blixard.model import requests as r
+from blixard.model.base import Value
+from blixard.model.errors import BlixardError, Code
+from blixard.model.volume import Volume, VolumeRecord
+from blixard.scheduler.vm.disks import VolumePlan, plan_volume
+from blixard.services.base.context import Core, Decision, Request
+from blixard.services.base.pages import page
+from blixard.services.views import records as views
+from blixard.state.cluster import ClusterState
+
+
+class _Memo(Value, frozen=True):
+    """The data stored with a result, so that a retry gets the same reply."""
+
+    before: str
+    after: str
+    actions: tuple[str, ...]
+
+
+class VolumeService:
+    """The volume handlers. Each method takes the call's context and a validated request."""
+
+    async def create_volume(self, ctx: Request, request: r.CreateVolumeRequest) -> r.VolumeReply:
+        """Create a volume. Fails with ALREADY_EXISTS if the name is taken."""
+
+        def planned(state: ClusterState) -> VolumePlan:
+            if (old := state.volumes.get(request.name)) is not None:
+                being = "is being deleted" if old.deleting else "exists already"
+                raise BlixardError(
+                    Code.ALREADY_EXISTS, f"volume {request.name} {being}", field="name"
+                )
+            return _plan(ctx, state, request.name, size_mib=request.size_mib)
+
+        await ctx.commit(lambda state: Decision(body=planned(state).body))
+        return r.VolumeReply(volume=_seen(ctx.core, request.name))
+
+    async def resize_volume(self, ctx: Request, request: r.ResizeVolumeRequest) -> r.VolumeReply:
+        """Grow a volume."""
+
+        def planned(state: ClusterState) -> VolumePlan:
+            _existing(state, request.name)
+            return _plan(ctx, state, request.name, size_mib=request.size_mib)
+
+        await ctx.commit(lambda state: Decision(body=planned(state).body))
+        return r.VolumeReply(volume=_seen(ctx.core, request.name))
+
+    async def delete_volume(self, ctx: Request, request: r.DeleteVolumeRequest) -> r.VolumeReply:
+        """Request deletion of a volume and its data."""
+
+        def planned(state: ClusterState) -> VolumePlan:
+            _existing(state, request.name)
+            return _plan(ctx, state, request.name, absent=True)
+
+        await ctx.commit(lambda state: Decision(body=planned(state).body))
+        return r.VolumeReply(volume=_seen(ctx.core, request.name))
+
+    async def apply_volume(self, ctx: Request, request: r.ApplyVolumeRequest) -> r.ApplyVolumeReply:
+        """Bring a volume to the declared state. A dry run plans but proposes nothing."""
+        core = ctx.core
+
+        def planned(state: ClusterState) -> VolumePlan:
+            return _plan(ctx, state, request.name, size_mib=request.size_mib, absent=request.absent)
+
+        if request.dry_run:
+            plan = planned(core.state)
+            ctx.rehearse(plan.body)
+            return _applied(core, request.name, plan.body is not None, _memo(plan))
+        last = VolumePlan(body=None)
+
+        def decision(state: ClusterState) -> Decision:
+            nonlocal last
+            last = planned(state)
+            return Decision(body=last.body, memo=msgspec.msgpack.encode(_memo(last)))
+
+        outcome = await ctx.commit(decision)
+        if outcome is None:
+            return _applied(core, request.name, False, _memo(last))
+        memo = msgspec.msgpack.decode(outcome.memo, type=_Memo)
+        return _applied(core, request.name, True, memo)
+
+    async def get_volume(self, ctx: Request, request: r.GetVolumeRequest) -> r.VolumeReply:
+        """Return a volume, optionally waiting until its node has applied the latest change."""
+        await _settle(ctx.core, request.name, request.wait_seconds)
+        _existing(ctx.core.state, request.name)
+        return r.VolumeReply(volume=_seen(ctx.core, request.name))
+
+    async def list_volumes(self, ctx: Request, request: r.ListVolumesRequest) -> r.ListVolumesReply:
+        """List the volumes that match every filter, sorted by name."""
+        state = ctx.core.state
+        holders = state.volume_holders()
+        found = (views.volume(v, holders.get(v.name)) for v in state.volumes_sorted())
+        wanted = (
+            volume
+            for volume in found
+            if request.node in {"", volume.node}
+            and request.vm in {"", volume.attached_to}
+            and request.tenant in {"", volume.tenant}
+        )
+        volumes, token = page(wanted, request, lambda volume: (volume.name, 0, ""))
+        return r.ListVolumesReply(volumes=volumes, next_page_token=token)
+
+
+async def _settle(core: Core, name: str, seconds: float) -> None:
+    """Wait until a volume has reached its desired state or is deleted.
+
+    :raises BlixardError: DEADLINE_EXCEEDED, with the volume's current state.
+    """
+    if _settled(core.state.volumes.get(name)) or not seconds:
+        return
+    try:
+        async with asyncio.timeout(seconds):
+            async for _ in core.consensus.watch():
+                if _settled(core.state.volumes.get(name)):
+                    return
+        raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
+    except TimeoutError as error:
+        volume = core.state.volumes.get(name)
+        detail = f": {volume.report.message}" if volume and volume.report.message else ""
+        state = volume.state.value if volume else "gone"
+        raise BlixardError(
+            Code.DEADLINE_EXCEEDED, f"after {seconds:g} s volume {name} is still {state}{detail}"
+        ) from error
+
+
+def _settled(volume: VolumeRecord | None) -> bool:
+    return volume is None or volume.settled
+
+
+def _existing(state: ClusterState, name: str) -> None:
+    if name not in state.volumes:
+        raise BlixardError(Code.NOT_FOUND, f"there is no volume {name}", field="name")
+
+
+def _plan(
+    ctx: Request, state: ClusterState, name: str, *, size_mib: int = 0, absent: bool = False
+) -> VolumePlan:
+    """Plan a volume change. A new volume is placed on the node that the client called."""
+    node = ctx.call.asked or ctx.core.node
+    return plan_volume(state, name, size_mib=size_mib, absent=absent, node=node)
+
+
+def _seen(core: Core, name: str) -> Volume | None:
+    volume = core.state.volumes.get(name)
+    return None if volume is None else views.volume(volume, core.state.volume_holder(name))
+
+
+def _memo(plan: VolumePlan) -> _Memo:
+    return _Memo(
+        before=views.volume_text(plan.before),
+        after=views.volume_text(plan.after),
+        actions=plan.actions,
+    )
+
+
+def _applied(core: Core, name: str, changed: bool, memo: _Memo) -> r.ApplyVolumeReply:
+    return r.ApplyVolumeReply(
+        changed=changed,
+        before=memo.before,
+        after=memo.after,
+        actions=memo.actions,
+        volume=_seen(core, name),
+    )

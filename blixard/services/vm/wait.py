@@ -1,0 +1,206 @@
+"""Implements WaitVm, which watches for changes until a VM meets the given conditions."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncGenerator, Iterable
+from contextlib import AsyncExitStack, aclosing
+from pathlib import Path
+
+from blixard.aiokit.tasks import spawn
+from blixard.hypervisor.host.console_boot import boot_inode
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import VmRecord
+from blixard.model.vm import Power, VmState, WaitCondition
+from blixard.services.base.context import Core
+from blixard.services.guest.console import LineSearch, enter_watch
+from blixard.services.views import records as views
+from blixard.state.liveness import why_unknown
+
+_W = WaitCondition
+
+
+def unmet(record: VmRecord, conditions: Iterable[WaitCondition]) -> tuple[str, ...]:
+    """Return the names of the conditions that a VM does not meet. CONSOLE is checked elsewhere.
+
+    :raises BlixardError: FAILED_PRECONDITION if the VM has failed and waiting cannot succeed.
+    """
+    if record.settled and record.state is VmState.FAILED and _hopeless(record, conditions):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION, f"VM {record.name} failed: {record.report.message}"
+        )
+    return tuple(c.value for c in conditions if not _met(record, c))
+
+
+def _hopeless(record: VmRecord, conditions: Iterable[WaitCondition]) -> bool:
+    """Return whether a failed VM cannot meet the conditions without intervention."""
+    if record.deleting:
+        return False
+    wants_on = {_W.RUNNING, _W.ADDRESS, _W.CONSOLE, _W.DEFINED, _W.PAUSED, _W.AGENT} & set(
+        conditions
+    )
+    return bool(wants_on) or (_W.STOPPED in conditions and record.power is Power.STOPPED)
+
+
+def _met(record: VmRecord, condition: WaitCondition) -> bool:
+    state = record.state
+    if condition is _W.RUNNING:
+        return state is VmState.RUNNING
+    if condition is _W.STOPPED:
+        return state in {VmState.STOPPED, VmState.FAILED} and record.settled
+    if condition is _W.PAUSED:
+        return state is VmState.PAUSED and record.settled
+    if condition is _W.DEFINED:
+        return state not in {VmState.CREATING, VmState.DELETING}
+    if condition is _W.ADDRESS:
+        return state is VmState.RUNNING and bool(record.report.addresses)
+    if condition is _W.AGENT:
+        return state is VmState.RUNNING and record.report.agent_connected is True
+    return not record.detaching if condition is _W.DETACHED else condition is _W.CONSOLE
+
+
+async def wait_vm(core: Core, request: r.WaitVmRequest) -> r.WaitVmReply:
+    """Wait until all conditions hold at the same time.
+
+    :raises BlixardError: DEADLINE_EXCEEDED after the timeout, listing the unmet conditions;
+        NOT_FOUND if the VM does not exist or is deleted, unless the condition is ABSENT.
+    """
+    started = time.monotonic()
+    waiter = _Waiter(core, request)
+    try:
+        if not await waiter.look():
+            async with asyncio.timeout(request.timeout_seconds):
+                await waiter.run()
+    except TimeoutError as error:
+        raise BlixardError(
+            Code.DEADLINE_EXCEEDED, waiter.unmet_after(request.timeout_seconds)
+        ) from error
+    finally:
+        await waiter.close()
+    return r.WaitVmReply(
+        vm=None if waiter.record is None else views.vm(waiter.record, core.state),
+        console_line=waiter.line,
+        waited_ms=int((time.monotonic() - started) * 1000),
+    )
+
+
+class _Waiter:
+    """The state of one WaitVm call: the VM being waited for, and the latest observation."""
+
+    def __init__(self, core: Core, request: r.WaitVmRequest) -> None:
+        self._core = core
+        self._name = request.name
+        self._conditions = request.conditions
+        self._text = request.console_text
+        self.record = core.state.vm(request.name)
+        self._uuid = "" if self.record is None else self.record.uuid
+        self._search: LineSearch | None = None
+        self._boot = (-1, 0)
+        self._unmet: tuple[str, ...] = ()
+        self.line = ""
+
+    async def run(self) -> None:
+        """Check after each change until all conditions are met."""
+        watched = self._core.vm_directory(self._uuid) if self._text else None
+        async with aclosing(_changes(self._core, watched)) as changes:
+            async for _ in changes:
+                if await self.look():
+                    return
+
+    async def look(self) -> bool:
+        """Return whether all conditions are met. :raises BlixardError: if they never will be."""
+        # Look up by UUID, because a new VM with the same name is a different VM.
+        self.record = self._core.state.vms.get(self._uuid)
+        if self.record is None:
+            if set(self._conditions) == {_W.ABSENT}:
+                return True
+            gone = "was deleted while it was waited for" if self._uuid else "does not exist"
+            raise BlixardError(Code.NOT_FOUND, f"VM {self._name} {gone}", field="name")
+        self._check_answers(self.record)
+        self._unmet = unmet(self.record, self._conditions)
+        if self._text and not await self._find_text(self.record):
+            self._unmet = (*self._unmet, f"console text {self._text!r}")
+        return not self._unmet
+
+    def _check_answers(self, record: VmRecord) -> None:
+        """Raise if the VM's node is unreachable, so that it can neither act nor report."""
+        if not (why := why_unknown(self._core.state, record.node)):
+            return
+        if set(self._conditions) == {_W.DEFINED} and _met(record, _W.DEFINED):
+            return
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"VM {record.name}: {why}. What was ordered is noted, and done when it is back",
+            field="node",
+        )
+
+    async def _find_text(self, record: VmRecord) -> bool:
+        if record.node != self._core.node:
+            message = f"VM {record.name} moved to {record.node}, with its log: ask again"
+            raise BlixardError(Code.UNAVAILABLE, message, retry_after=0.1)
+        if record.power is Power.RUNNING and not record.settled:
+            return False  # the log still holds the output of an earlier boot
+        log = self._core.console_log(record.uuid)
+        offset = record.report.console_offset
+        boot = (offset, await asyncio.to_thread(boot_inode, log, offset))
+        if self._search is None or self._boot != boot:
+            await self.close()
+            self._boot, self.line = boot, ""
+            self._search = LineSearch(log, self._text, *boot)
+        self.line = self.line or await asyncio.to_thread(self._search.look)
+        return bool(self.line)
+
+    async def close(self) -> None:
+        """Close the console log."""
+        if self._search is not None:
+            await asyncio.to_thread(self._search.close)
+
+    def unmet_after(self, seconds: float) -> str:
+        """Return the error message for a timeout."""
+        assert self.record is not None
+        message = self.record.report.message
+        return (
+            f"VM {self._name} was {self.record.state.value} after {seconds:g} s, still waiting "
+            f"for: {', '.join(self._unmet)}" + (f" ({message})" if message else "")
+        )
+
+
+async def _changes(core: Core, directory: Path | None) -> AsyncGenerator[None, None]:
+    """Yield immediately, and then after each change to the state or to a file in `directory`."""
+    wake = asyncio.Event()
+    failures: list[BaseException] = []
+
+    def failed(error: BaseException) -> None:
+        failures.append(error)
+        wake.set()
+
+    async def on_state() -> None:
+        async for _ in core.consensus.watch():
+            wake.set()
+        raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
+
+    async def on_file(path: Path) -> None:
+        async with AsyncExitStack() as stack:
+            watch = await enter_watch(stack, path)
+            wake.set()  # catch up on writes from before the watch began
+            while watch is not None and await watch.changed():
+                wake.set()
+
+    tasks = [spawn(on_state(), name="wait: state", on_failure=failed)]
+    try:
+        while not failures:
+            # The directory appears when the node defines the VM, which also changes the state.
+            if directory is not None and await asyncio.to_thread(directory.is_dir):
+                watcher = on_file(directory)
+                tasks.append(spawn(watcher, name="wait: console", on_failure=failed))
+                directory = None
+            yield
+            await wake.wait()
+            wake.clear()
+        raise failures[0]
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)

@@ -1,0 +1,130 @@
+"""Adds warnings about likely guest misconfiguration to replies that create or change a VM.
+
+These problems are not errors: a guest may not use cloud-init to read its configuration, and two VMs
+with the same address may never run at the same time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import aclosing
+from typing import Any, NamedTuple, TypeVar
+
+from msgspec.structs import replace
+
+from blixard.cloud_init import network, user_data
+from blixard.model import requests as r
+from blixard.model.vm import NAT_NETWORK, USER_NETWORK, DesiredState, NicSpec, Vm, VmSpec
+from blixard.services.base.context import Request
+from blixard.state.cluster import ClusterState
+
+Reply = TypeVar("Reply", r.VmReply, r.ApplyVmReply)
+Asked = r.CreateVmRequest | r.UpdateVmRequest | r.ApplyVmRequest | r.CloneVmRequest
+ADDRESSES_SHOWN = 5
+
+
+class Subject(NamedTuple):
+    """The VM that a call refers to. `uuid` and `node` are empty if not yet known."""
+
+    uuid: str
+    node: str
+    networks: frozenset[str]
+    network_config: str
+
+
+def advised(
+    handle: Callable[[Request, Any], Awaitable[Reply]],
+) -> Callable[[Request, Any], Awaitable[Reply]]:
+    """Wrap a unary handler so that its reply includes the warnings."""
+
+    async def advising(ctx: Request, request: Any) -> Reply:
+        reply = await handle(ctx, request)
+        if getattr(request, "state", None) is DesiredState.ABSENT:
+            return reply
+        found = await _warnings(ctx.core.state, request, reply.vm)
+        if not found:
+            return reply
+        warnings: tuple[str, ...] = reply.warnings + found
+        return replace(reply, warnings=warnings)
+
+    return advising
+
+
+def advised_at_last(
+    handle: Callable[[Request, r.AdoptVmRequest], AsyncIterator[r.AdoptProgress]],
+) -> Callable[[Request, r.AdoptVmRequest], AsyncIterator[r.AdoptProgress]]:
+    """Wrap the AdoptVm handler so that its last item includes the warnings."""
+
+    async def advising(
+        ctx: Request, request: r.AdoptVmRequest
+    ) -> AsyncGenerator[r.AdoptProgress, None]:
+        items = handle(ctx, request)
+        assert isinstance(items, AsyncGenerator)
+        async with aclosing(items):
+            async for item in items:
+                if item.vm is None:
+                    yield item
+                    continue
+                found = await _warnings(ctx.core.state, request, item.vm)
+                yield replace(item, warnings=item.warnings + found)
+
+    return advising
+
+
+async def _warnings(state: ClusterState, request: Any, vm: Vm | None) -> tuple[str, ...]:
+    spec = getattr(request, "spec", VmSpec())
+    subject = _subject(state, request, spec, vm)
+    if spec.user_data or spec.network_config or subject.network_config:
+        return await asyncio.to_thread(_found, state, request, spec, subject)
+    return _found(state, request, spec, subject)  # no text to parse: a thread would cost more
+
+
+def _found(state: ClusterState, request: Any, spec: VmSpec, subject: Subject) -> tuple[str, ...]:
+    given = getattr(request, "update_mask", ()) or ("user_data", "network_config", "nics")
+    found = []
+    if spec.user_data and "user_data" in given:
+        found += [f"user_data, {problem}" for problem in user_data.problems(spec.user_data)]
+    if spec.network_config and "network_config" in given:
+        found += [f"network_config, {problem}" for problem in network.problems(spec.network_config)]
+    found += [
+        f"{fwd.listener} is open to all who reach the VM's host, where vm.forward_beyond_loopback "
+        "is true on that node: the guest alone guards it"
+        for nic in (spec.nics if "nics" in given else ())
+        for fwd in nic.forwards or ()
+        if not fwd.is_local
+    ]
+    return (*found, *_same_addresses(state, subject))
+
+
+def _subject(state: ClusterState, request: Any, spec: VmSpec, vm: Vm | None) -> Subject:
+    if vm is not None:
+        return Subject(vm.uuid, vm.node, _networks(vm.spec.nics), vm.spec.network_config)
+    source = state.vm(getattr(request, "clone_of", "") or "")
+    nics = spec.nics or (source.spec.nics if source else (NicSpec(),))
+    text = spec.network_config or (source.spec.network_config if source else "")
+    return Subject("", "" if source is None else source.node, _networks(nics), text)
+
+
+def _networks(nics: tuple[NicSpec, ...]) -> frozenset[str]:
+    """Return the NICs' networks that can be shared with other VMs."""
+    return frozenset(nic.network for nic in nics) - {USER_NETWORK}
+
+
+def _same_addresses(state: ClusterState, subject: Subject) -> Iterator[str]:
+    """Yield a warning for each VM that uses the same static address on a shared network."""
+    addresses = (
+        network.static_addresses(subject.network_config) if subject.networks else frozenset()
+    )
+    for other in state.vms_sorted() if addresses else ():
+        common = subject.networks & _networks(other.spec.nics)
+        if other.node != subject.node:
+            common -= {NAT_NETWORK}  # each node has a separate NAT network
+        if other.uuid == subject.uuid or not common:
+            continue
+        if duplicates := sorted(addresses & network.static_addresses(other.spec.network_config)):
+            yield (
+                f"network_config: {', '.join(duplicates[:ADDRESSES_SHOWN])} is the address of VM "
+                f"{other.name} too, on network {min(common)}: give this VM another one, or the two "
+                "disturb each other"
+            )

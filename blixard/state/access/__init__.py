@@ -1,0 +1,1 @@
+"""Rules for tokens, policies and quotas."""

@@ -1,0 +1,276 @@
+"""Quota rules: a tenant's usage, the usage that a command adds, and the check against limits.
+
+The same check runs before a command is proposed and when it is applied. A tenant above a limit
+keeps its resources, and may change them as long as the usage does not grow.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.governing import QUOTAS_MAX, Amounts, BackupAmounts, QuotaRecord
+from blixard.model.record import VmRecord
+from blixard.model.taken import Taken, taken
+from blixard.model.tenant import DEFAULT, SHARED, stored
+from blixard.model.vm import DiskSpec
+from blixard.model.volume import MIB, VolumeRecord
+from blixard.state.backup import restores
+from blixard.state.cluster import ClusterState
+from blixard.state.outcome import Refused
+from blixard.state.vm.tenant_transfer import images_with
+
+Step = tuple[ClusterState, str]
+
+EVERY = "*"
+"""The tenant name of the default quota, which applies to tenants without their own."""
+
+_FIELDS = {
+    "vms": "spec.name",
+    "vcpus": "spec.vcpus",
+    "memory_mib": "spec.memory_mib",
+    "disk_mib": "spec.disk_mib",
+    "images": "name",
+}
+
+
+def put(state: ClusterState, command: c.Command, body: c.PutQuota) -> Step:
+    """Set a tenant's limits."""
+    tenant = body.quota.tenant
+    if tenant not in state.quotas and len(state.quotas) >= QUOTAS_MAX:
+        raise Refused(Code.RESOURCE_EXHAUSTED, f"{QUOTAS_MAX} tenants have quotas: no more can")
+    return replace(state, quotas=state.quotas.insert(tenant, body.quota)), tenant
+
+
+def drop(state: ClusterState, command: c.Command, body: c.DropQuota) -> Step:
+    """Remove a tenant's quota."""
+    if body.tenant not in state.quotas:
+        raise Refused(Code.NOT_FOUND, f"tenant {body.tenant} has no quota", field="new_tenant")
+    return replace(state, quotas=state.quotas.remove(body.tenant)), body.tenant
+
+
+def tenants(state: ClusterState) -> set[str]:
+    """Return every tenant that has a quota, a resource or a token."""
+    tokens = (token.tenants for token in state.tokens.values() if token.tenants is not UNSET)
+    return {
+        *state.quotas,
+        *(name for names in tokens for name in names),
+        *(vm.owner for vm in state.vms.values()),
+        *(volume.owner for volume in state.volumes.values()),
+        *(image.owner for image in state.images.values()),
+    } - {EVERY}
+
+
+def limits(state: ClusterState, tenant: str, level: int) -> Amounts:
+    """Return a tenant's limits, from its own quota or the default quota.
+
+    Resources of the default tenant and shared images belong to the operators. The default quota
+    does not apply to them.
+
+    :param level: the feature level of the command being checked.
+    """
+    quota = _effective(state, tenant, level)
+    return _NOTHING if quota is None else quota.limits
+
+
+def backup_limits(state: ClusterState, tenant: str) -> BackupAmounts:
+    """As `limits`, for backups. The node that takes a backup enforces these, from the store."""
+    quota = _effective(state, tenant, state.level)
+    return BackupAmounts() if quota is None else quota.backup_limits or BackupAmounts()
+
+
+def _effective(state: ClusterState, tenant: str, level: int) -> QuotaRecord | None:
+    quota = state.quotas.get(tenant)
+    if quota is None and level >= c.DEFAULT_QUOTA_LEVEL and tenant not in {DEFAULT, SHARED}:
+        return state.quotas.get(EVERY)
+    return quota
+
+
+def used(state: ClusterState, tenant: str, level: int) -> Amounts:
+    """Return a tenant's usage, counted by the rules of the given feature level."""
+    own = stored(tenant)
+    vms = [vm for vm in state.vms.values() if vm.tenant == own]
+    sizes = [_takes(vm, level) for vm in vms]
+    volumes = sum(volume.size_mib for volume in state.volumes.values() if volume.tenant == own)
+    return Amounts(
+        vms=len(vms),
+        vcpus=sum(size.vcpus for size in sizes),
+        memory_mib=sum(size.memory_mib for size in sizes),
+        disk_mib=volumes + sum(_mib(vm.disk_bytes) + _copies(state, vm) for vm in vms),
+        images=sum(1 for image in state.images.values() if image.tenant == own),
+    )
+
+
+def check(state: ClusterState, body: c.Body, level: int) -> None:
+    """Check a command against its tenant's quota.
+
+    :param level: the command's feature level.
+    :raises Refused: RESOURCE_EXHAUSTED if the command takes the tenant above a limit.
+    """
+    if not state.quotas:
+        return
+    tenant, asked = added(state, body, level)
+    most = limits(state, tenant, level)
+    if _NOTHING in {most, asked}:
+        return
+    have = used(state, tenant, level)
+    for name in Amounts.__struct_fields__:
+        more, limit = getattr(asked, name), getattr(most, name)
+        if limit and more > 0 and getattr(have, name) + more > limit:
+            field = _FIELDS[name]
+            if isinstance(body, c.CreateVolume | c.ChangeVolume):
+                field = "size_mib"
+            elif isinstance(body, c.RevertVm):
+                field = "snapshot"
+            elif isinstance(body, c.ChangeVm) and body.tenant is not UNSET:
+                field = "new_tenant"
+            elif name == "disk_mib" and _copies_added(state, body) == more:
+                field = "spec.protect"
+            raise Refused(
+                Code.RESOURCE_EXHAUSTED,
+                f"quota {name} of tenant {tenant} is {limit}: {getattr(have, name)} used, "
+                f"{more} more asked",
+                field=field,
+            )
+
+
+def added(state: ClusterState, body: c.Body, level: int) -> tuple[str, Amounts]:
+    """Return the tenant that a command charges, and the usage that the command adds."""
+    tenant, asked = _added(state, body, level)
+    more = _copies_added(state, body)
+    return tenant, replace(asked, disk_mib=asked.disk_mib + more) if more else asked
+
+
+def _copies(state: ClusterState, vm: VmRecord) -> int:
+    """Return the MiB charged for a VM's requested replicas. Each counts as much as the disks."""
+    if not vm.spec.protect.copies:
+        return 0
+    volumes = ((disk, state.volumes.get(disk.volume)) for disk in vm.spec.disks)
+    size = sum(max(disk.size_mib, volume.size_mib if volume else 0) for disk, volume in volumes)
+    return vm.spec.protect.copies * (_mib(vm.disk_bytes) + size)
+
+
+def _copies_added(state: ClusterState, body: c.Body) -> int:
+    match body:
+        case c.CreateVm():
+            return _copies(state, body.vm)
+        case c.ImportVm():
+            was = restores.replaced(state, body)
+            return _copies(state, body.vm) - (0 if was is None else _copies(state, was))
+        case c.ChangeVm() if (vm := state.vms.get(body.uuid)) is not None:
+            then = replace(vm, spec=body.spec, disk_bytes=max(body.disk_bytes, vm.disk_bytes))
+            had = _copies(state, vm) if body.tenant in {UNSET, vm.owner} else 0
+            return _copies(state, then) - had
+        case c.ChangeVolume() if (volume := state.volumes.get(body.name)) is not None:
+            holder = state.volume_holder(body.name)
+            copies = 0 if holder is None else holder.spec.protect.copies
+            return copies * (body.size_mib - volume.size_mib)
+        case _:
+            return 0
+
+
+def _added(state: ClusterState, body: c.Body, level: int) -> tuple[str, Amounts]:
+    match body:
+        case c.CreateVm():
+            return body.vm.owner, _new_vm(state, body.vm, body.volumes)
+        case c.ImportVm():
+            images = 0 if body.image.key in state.images else 1
+            asked = replace(_new_vm(state, body.vm, body.volumes), images=images)
+            was = restores.replaced(state, body)
+            return body.vm.owner, asked if was is None else _beyond(state, was, body, images, level)
+        case c.ChangeVm() if body.uuid in state.vms and body.tenant is not UNSET:
+            return body.tenant, _handed_over(state, state.vms[body.uuid], body, level)
+        case c.ChangeVm() if (vm := state.vms.get(body.uuid)) is not None:
+            disk = max(0, _mib(body.disk_bytes) - _mib(vm.disk_bytes))
+            now, then = _takes(vm, level), _takes(replace(vm, spec=body.spec), level)
+            return vm.owner, Amounts(
+                vcpus=then.vcpus - now.vcpus,
+                memory_mib=then.memory_mib - now.memory_mib,
+                disk_mib=disk + _volumes(state, body.spec.disks, body.volumes),
+            )
+        case c.RevertVm() if level >= c.TAKEN_LEVEL and body.uuid in state.vms:
+            vm = state.vms[body.uuid]
+            now, then = taken(vm), taken(vm, revert_to=body.snapshot)
+            return vm.owner, Amounts(
+                vcpus=then.vcpus - now.vcpus, memory_mib=then.memory_mib - now.memory_mib
+            )
+        case c.CreateVolume():
+            return body.volume.owner, Amounts(disk_mib=body.volume.size_mib)
+        case c.ChangeVolume() if (volume := state.volumes.get(body.name)) is not None:
+            return volume.owner, Amounts(disk_mib=body.size_mib - volume.size_mib)
+        case c.PutImage():
+            old = state.images.get(body.image.key)
+            moved = old is not None and body.image.tenant not in {UNSET, old.owner}
+            return body.image.owner, Amounts(images=1) if old is None or moved else _NOTHING
+        case _:
+            return DEFAULT, _NOTHING
+
+
+_NOTHING = Amounts()
+
+
+def _takes(vm: VmRecord, level: int) -> Taken:
+    return taken(vm) if level >= c.TAKEN_LEVEL else Taken(vm.spec.vcpus, vm.spec.memory_mib)
+
+
+def _new_vm(state: ClusterState, vm: VmRecord, fresh: Iterable[VolumeRecord]) -> Amounts:
+    return Amounts(
+        vms=1,
+        vcpus=vm.spec.vcpus,
+        memory_mib=vm.spec.memory_mib,
+        disk_mib=_mib(vm.disk_bytes) + _volumes(state, vm.spec.disks, fresh),
+    )
+
+
+def _beyond(
+    state: ClusterState, old: VmRecord, body: c.ImportVm, images: int, level: int
+) -> Amounts:
+    """Return the usage that a restored VM adds, compared with the VM that it replaces."""
+    new, had = body.vm, _takes(old, level)
+    existing = (state.volumes.get(volume.name) for volume in body.volumes)
+    going = sum(volume.size_mib for volume in existing if volume is not None) + _mib(old.disk_bytes)
+    return Amounts(
+        vcpus=new.spec.vcpus - had.vcpus,
+        memory_mib=new.spec.memory_mib - had.memory_mib,
+        disk_mib=_mib(new.disk_bytes) + sum(volume.size_mib for volume in body.volumes) - going,
+        images=images,
+    )
+
+
+def _handed_over(state: ClusterState, vm: VmRecord, body: c.ChangeVm, level: int) -> Amounts:
+    """Return the usage that a transferred VM adds to its new tenant; zero if that is its owner."""
+    if body.tenant == vm.owner:
+        return _NOTHING
+    changed = replace(vm, spec=body.spec, cdrom_sha256=body.cdrom_sha256 or UNSET)
+    changed = replace(changed, drivers_sha256=body.drivers_after(vm))
+    size = _takes(changed, level)
+    sizes = {volume.name: volume.size_mib for volume in body.volumes}
+    for disk in body.spec.disks:
+        existing = state.volumes.get(disk.volume)
+        had = sizes.get(disk.volume, 0) if existing is None else existing.size_mib
+        sizes[disk.volume] = max(disk.size_mib, had)
+    return Amounts(
+        vms=1,
+        vcpus=size.vcpus,
+        memory_mib=size.memory_mib,
+        disk_mib=_mib(max(body.disk_bytes, vm.disk_bytes)) + sum(sizes.values()),
+        images=len(images_with(state, changed)),
+    )
+
+
+def _volumes(state: ClusterState, disks: Iterable[DiskSpec], fresh: Iterable[VolumeRecord]) -> int:
+    """Return the MiB of the new volumes plus the growth of existing volumes."""
+    grown = 0
+    for disk in disks:
+        volume = state.volumes.get(disk.volume)
+        if volume is not None:
+            grown += max(0, disk.size_mib - volume.size_mib)
+    return grown + sum(volume.size_mib for volume in fresh)
+
+
+def _mib(size_bytes: int) -> int:
+    return -(-size_bytes // MIB)

@@ -1,0 +1,350 @@
+"""Describes commands for the audit log: the affected resource and the fields that changed."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec import UNSET
+from msgspec.structs import asdict, replace
+
+from blixard.model import command as c
+from blixard.model.governing import Amounts, BackupAmounts
+from blixard.model.image import Placing
+from blixard.model.operation import ENDED, OperationState, StepRecord, StepState
+from blixard.model.record import ImageRecord, TokenRecord, VmRecord
+from blixard.model.schedule import DropSchedule, PutSchedule
+from blixard.model.vm_backup_commands import NoteVmBackups
+from blixard.model.vm_fields import differing
+from blixard.model.volume import VolumeRecord
+from blixard.state.cluster import ClusterState
+from blixard.state.vm.tenant_transfer import images_with
+
+
+def vm(state: ClusterState, body: Any) -> str:
+    """Return the resource name of the VM with the command's `uuid`."""
+    record = state.vms.get(body.uuid)
+    return f"vm/{body.uuid if record is None else record.name}"
+
+
+def copy(
+    state: ClusterState, command: c.Command, body: c.ReportImage | c.HoldImage
+) -> tuple[str, ...]:
+    """Return whether the node's image replica is damaged, repaired or complete."""
+    if command.level < c.MENDING_LEVEL:
+        return ()
+    if isinstance(body, c.ReportImage) and body.damaged:
+        return ("copy=damaged",)
+    images = (image for image in state.images.values() if image.sha256 == body.sha256)
+    repaired = any(body.node in image.damaged_on for image in images)
+    return ("copy=mended" if repaired else "copy=whole",)
+
+
+def image(state: ClusterState, body: Any) -> str:
+    """Return the resource name of the image with the command's `sha256`."""
+    record = state.image_by_content(body.sha256)
+    return f"image/{body.sha256 if record is None else record.key}"
+
+
+def nothing(before: ClusterState, command: c.Command, body: object) -> tuple[str, ...]:
+    """Return no fields, for commands that the resource name describes fully."""
+    return ()
+
+
+def changed(before: ClusterState, command: c.Command, body: c.ChangeVm) -> tuple[str, ...]:
+    """Return the changed field names and any new platform, power state, name, home or tenant."""
+    if (old := before.vms.get(body.uuid)) is None:
+        return ()
+    differ = [row.name for row in differing(old.spec, body.spec)]
+    power = () if body.power is None else (f"power={body.power.value}",)
+    name = (f"name={body.new_name}",) if body.new_name else ()
+    platform = () if body.platform is UNSET else (f"platform={body.platform}",)
+    moved = () if body.tenant is UNSET else _moved(before, old, body, body.tenant)
+    home = () if body.home is UNSET else (f"home={body.home}",)
+    return (*differ, *platform, *power, *name, *home, *moved)
+
+
+def _moved(before: ClusterState, old: VmRecord, body: c.ChangeVm, tenant: str) -> tuple[str, ...]:
+    """Return the new tenant, and the volumes and images that are transferred with the VM."""
+    vm = replace(old, spec=body.spec, cdrom_sha256=body.cdrom_sha256 or UNSET)
+    vm = replace(vm, drivers_sha256=body.drivers_after(old))
+    volumes = (f"volume={disk.volume}" for disk in vm.spec.disks)
+    images = (f"image={image.key}" for image in images_with(before, vm))
+    return (f"tenant={tenant}", *volumes, *images)
+
+
+def created(before: ClusterState, command: c.Command, body: object) -> tuple[str, ...]:
+    """Mark a creation, because the same method may also change or delete the resource."""
+    return ("created",) if command.level >= c.TELLING_LEVEL else ()
+
+
+def deleted(before: ClusterState, command: c.Command, body: object) -> tuple[str, ...]:
+    """Mark a deletion."""
+    return ("deleted",) if command.level >= c.TELLING_LEVEL else ()
+
+
+def resized(before: ClusterState, command: c.Command, body: c.ChangeVolume) -> tuple[str, ...]:
+    """Return the volume's new size."""
+    return (f"size_mib={body.size_mib}",) if command.level >= c.TELLING_LEVEL else ()
+
+
+def put_image(before: ClusterState, command: c.Command, body: c.PutImage) -> tuple[str, ...]:
+    """Mark a new image, or return the changes to an existing image."""
+    if command.level < c.TELLING_LEVEL:
+        return ()
+    if (old := before.images.get(body.image.key)) is None:
+        return ("created",)
+    metadata = ("metadata",) if old.metadata != body.image.metadata else ()
+    moved = old.owner != body.image.owner
+    return (*metadata, *((f"tenant={body.image.owner}",) if moved else ()))
+
+
+def guest_access(
+    before: ClusterState, command: c.Command, body: c.NoteGuestAccess
+) -> tuple[str, ...]:
+    """Return the program that was run or the file that was accessed in the guest."""
+    return (body.subject,)
+
+
+def snapshot(
+    before: ClusterState, command: c.Command, body: c.CreateVmSnapshot | c.DeleteVmSnapshot
+) -> tuple[str, ...]:
+    """Return the snapshot's name."""
+    return (f"snapshot={body.name}",)
+
+
+def revert(before: ClusterState, command: c.Command, body: c.RevertVm) -> tuple[str, ...]:
+    """Return the snapshot and the power state after the revert."""
+    return (f"snapshot={body.snapshot}", f"power={body.power.value}")
+
+
+def token(before: ClusterState, command: c.Command, body: c.CreateToken) -> tuple[str, ...]:
+    """Return the token's name, role, tenants and lifetime.
+
+    The state eventually drops the token, and audit records identify callers by the token's name.
+    """
+    if command.level < c.FORGETTING_LEVEL:
+        return ()
+    new = body.token
+    found = (f"name={new.name}", f"role={new.role.value}")
+    if command.level < c.TELLING_LEVEL:
+        return found
+    delegated = ("delegated",) if new.delegated is True else ()
+    return (*found, *_tenants(new), *delegated, _ends(new.created_at_ms, new.expires_at_ms))
+
+
+def revoked(before: ClusterState, command: c.Command, body: c.RevokeToken) -> tuple[str, ...]:
+    """Return the revoked token's tenants and its name, which identifies its callers in the log."""
+    old = before.tokens.get(body.id)
+    if old is None or command.level < c.TELLING_LEVEL:
+        return ()
+    tenants = _tenants(old) if command.level >= c.TEAMS_LEVEL else ()
+    return ("revoked", f"name={old.name}", *tenants)
+
+
+def _tenants(token: TokenRecord) -> tuple[str, ...]:
+    """Return the tenants that the token may act for."""
+    return () if token.tenants is UNSET else tuple(f"tenant={name}" for name in token.tenants)
+
+
+def enrolment(before: ClusterState, command: c.Command, body: c.CreateEnrolment) -> tuple[str, ...]:
+    """Return the enrolment token's role, number of uses and lifetime."""
+    if command.level < c.TELLING_LEVEL:
+        return ()
+    new = body.enrolment
+    uses = f"uses={new.uses_left}"
+    return (f"role={new.role.value}", uses, _ends(new.created_at_ms, new.expires_at_ms))
+
+
+def policy(before: ClusterState, command: c.Command, body: c.PutPolicy) -> tuple[str, ...]:
+    """Return the complete new text of the policy."""
+    return (f"text={body.policy.text}",) if command.level >= c.TELLING_LEVEL else ()
+
+
+def quota(before: ClusterState, command: c.Command, body: c.PutQuota) -> tuple[str, ...]:
+    """Return the limits that changed, with their new values. 0 means unlimited."""
+    if command.level < c.TELLING_LEVEL:
+        return ()
+    old = before.quotas.get(body.quota.tenant)
+    had = asdict(Amounts() if old is None else old.limits)
+    had |= asdict((old and old.backup_limits) or BackupAmounts())
+    new = asdict(body.quota.limits) | asdict(body.quota.backup_limits or BackupAmounts())
+    return tuple(f"{name}={limit}" for name, limit in new.items() if limit != had[name])
+
+
+def admitted(before: ClusterState, command: c.Command, body: c.AdmitMember) -> tuple[str, ...]:
+    """Return the new member's role and ID, and the enrolment token that it used."""
+    by = (f"enrolment={body.enrolment}",) if body.enrolment else ()
+    return (f"role={body.member.role.value}", f"id={body.member.id}", *by)
+
+
+def member(before: ClusterState, command: c.Command, body: c.ChangeMember) -> tuple[str, ...]:
+    """Return the new role, and a marker if the address changed."""
+    role = () if body.role is None else (f"role={body.role.value}",)
+    return role if body.address is None else (*role, "address")
+
+
+def removed(before: ClusterState, command: c.Command, body: c.RemoveMember) -> tuple[str, ...]:
+    """Return the member's ID, and a marker if data that only this node had was given up."""
+    return (f"id={body.id}", *(("data_lost",) if body.data_lost else ()))
+
+
+def placing(before: ClusterState, command: c.Command, body: c.PlaceImage) -> tuple[str, ...]:
+    """Return the image's placement settings that changed."""
+    return tuple(
+        f"{name}={_listed(getattr(body.after, name))}"
+        for name in Placing.__struct_fields__
+        if getattr(body.before, name) != getattr(body.after, name)
+    )
+
+
+def image_rules(before: ClusterState, command: c.Command, body: c.SetImageRules) -> tuple[str, ...]:
+    """Return all image rules."""
+    return tuple(f"{name}={value}" for name, value in asdict(body.rules).items())
+
+
+def platform(before: ClusterState, command: c.Command, body: c.PutPlatform) -> tuple[str, ...]:
+    """Return the CPU baseline's number, machine type and CPU models."""
+    new = body.platform
+    cpus = (f"cpu={cpu.model}" for cpu in new.cpus)
+    return (f"number={new.number}", f"machine={new.machine}", *cpus)
+
+
+def operation(before: ClusterState, body: Any) -> str:
+    """Return the resource name of an operation's VM, or '' for a step with no lasting effect."""
+    found = before.operations.get(body.id)
+    if isinstance(body, c.AdvanceOperation):
+        lasting = ENDED | {OperationState.COMPLETING}
+        if body.seen is body.state or body.state not in lasting:
+            return ""
+    single_vm = found is not None and found.plan is UNSET
+    return f"vm/{found.name}" if found is not None and single_vm else f"operation/{body.id}"
+
+
+def migration(before: ClusterState, command: c.Command, body: c.BeginMigration) -> tuple[str, ...]:
+    """Return the migration's ID, source, target and method."""
+    record = body.operation
+    return (
+        f"operation={record.id}",
+        f"from={record.source}",
+        f"to={record.target}",
+        f"way={record.way.value}",
+    )
+
+
+def advanced(before: ClusterState, command: c.Command, body: c.AdvanceOperation) -> tuple[str, ...]:
+    """Return the operation's new state. From COMPLETING on, the VM belongs to the target."""
+    return (f"operation={body.id}", f"state={body.state.value}")
+
+
+def cancelled(before: ClusterState, command: c.Command, body: c.CancelOperation) -> tuple[str, ...]:
+    """Return the ID of the operation to cancel."""
+    return (f"operation={body.id}", "cancelled")
+
+
+def host_is_off(
+    before: ClusterState, command: c.Command, body: c.ResolveOperation
+) -> tuple[str, ...]:
+    """Return the operation and the node whose host was confirmed to be off."""
+    found = before.operations.get(body.id)
+    return (f"operation={body.id}", *(() if found is None else (f"host_is_off={found.source}",)))
+
+
+def placement_rules(
+    before: ClusterState, command: c.Command, body: c.SetPlacementRules
+) -> tuple[str, ...]:
+    """Return all placement rules."""
+    return tuple(f"{name}={value}" for name, value in asdict(body.rules).items())
+
+
+def cordoned(before: ClusterState, command: c.Command, body: c.CordonNode) -> tuple[str, ...]:
+    """Mark a cordon and return its reason."""
+    return ("cordoned", *((f"reason={body.reason}",) if body.reason else ()))
+
+
+def uncordoned(before: ClusterState, command: c.Command, body: c.UncordonNode) -> tuple[str, ...]:
+    """Mark an uncordon and return the VMs that start as a result."""
+    cordon = before.cordons.get(body.node)
+    stopped = () if cordon is None or cordon.stopped is UNSET else cordon.stopped
+    names = sorted(before.vms[uuid].name for uuid in stopped if uuid in before.vms)
+    return ("uncordoned", f"starts={','.join(names)}") if names else ("uncordoned",)
+
+
+def planned(before: ClusterState, body: c.BeginPlan) -> str:
+    """Return the node that is drained or gets its VMs back, or the resource of a rebalance."""
+    node = body.operation.source or body.operation.target
+    return f"node/{node}" if node else "cluster/balance"
+
+
+def plan(before: ClusterState, command: c.Command, body: c.BeginPlan) -> tuple[str, ...]:
+    """Return the batch operation's ID, kind and number of VMs."""
+    record = body.operation
+    vms = 0 if record.plan is UNSET else len(record.plan.steps)
+    fields = (f"operation={record.id}", record.kind.value, f"vms={vms}")
+    return (*fields, "uncordoned") if body.uncordon else fields
+
+
+def plan_step(before: ClusterState, body: c.AdvancePlan) -> str:
+    """Return the VM that a step starts or stops, or the operation if it has ended.
+
+    Return '' for other steps, because migrations have their own audit records.
+    """
+    if (step := _order(before, body)) is not None:
+        vm = before.vms.get(step.vm)
+        return f"vm/{step.name if vm is None else vm.name}"
+    return f"operation/{body.id}" if body.state in ENDED else ""
+
+
+def plan_state(before: ClusterState, command: c.Command, body: c.AdvancePlan) -> tuple[str, ...]:
+    """Return whether the step starts or stops its VM, or else the operation's final state."""
+    if (step := _order(before, body)) is not None:
+        return (f"operation={body.id}", step.way.value)
+    return (f"state={body.state.value}",)
+
+
+def _order(before: ClusterState, body: c.AdvancePlan) -> StepRecord | None:
+    """Return the step that begins to start or stop a VM. The leader begins one at a time."""
+    record = before.operations.get(body.id)
+    old = () if record is None or record.plan is UNSET else record.plan.steps
+    for place, step in body.steps.items():
+        begun = place >= len(old) or old[place].state is not step.state
+        if step.state is StepState.RUNNING and begun and not step.moves:
+            return step
+    return None
+
+
+def owner(before: ClusterState, command: c.Command, resource: str) -> str:
+    """Return the tenant that owns the resource, or '' for a cluster-wide resource.
+
+    For a transfer between tenants this is the previous owner. A field names the new owner.
+    """
+    match body := command.body:
+        case c.CreateVm() | c.ImportVm():
+            return body.vm.owner
+        case c.CreateVolume():
+            return body.volume.owner
+        case c.PutImage():
+            old = before.images.get(body.image.key)
+            known = old is not None and command.level >= c.TEAMS_LEVEL
+            return old.owner if old is not None and known else body.image.owner
+        case c.PutQuota():
+            return body.quota.tenant
+        case c.DropQuota() | NoteVmBackups() | PutSchedule():
+            return body.tenant
+        case DropSchedule() if body.name in before.schedules:
+            return before.schedules[body.name].tenant
+    kind, _, name = resource.partition("/")
+    if kind == "vm":
+        found: VmRecord | VolumeRecord | ImageRecord | None = before.vm(name)
+    elif kind in {"volume", "image"}:
+        found = (before.volumes if kind == "volume" else before.images).get(name)
+    else:
+        return ""
+    return "" if found is None else found.owner
+
+
+def _ends(from_ms: int, to_ms: int) -> str:
+    return f"ttl_seconds={(to_ms - from_ms) // 1000}" if to_ms else "ttl_seconds=never"
+
+
+def _listed(value: int | tuple[str, ...]) -> str:
+    return str(value) if isinstance(value, int) else ",".join(value)

@@ -1,0 +1,1 @@
+"""Rules for imports, restores and backup schedules."""

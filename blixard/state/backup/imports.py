@@ -1,0 +1,39 @@
+"""The rule for VMs that are imported or restored together with their disk."""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.state import audit_descriptions
+from blixard.state.backup import restores
+from blixard.state.cluster import ClusterState
+from blixard.state.images import records as images
+from blixard.state.vm import lifecycle as vms
+
+
+def import_vm(
+    state: ClusterState, command: c.Command, body: c.ImportVm
+) -> tuple[ClusterState, str]:
+    """Record the image and create the VM on it atomically, each by its own rule.
+
+    An image that already exists keeps its tenant.
+    """
+    exists = body.image.key in state.images
+    image = replace(body.image, tenant=UNSET) if exists else body.image
+    old = restores.replaced(state, body)
+    state, _ = images.put(restores.make_way(state, body), command, c.PutImage(image=image))
+    state, key = vms.create(
+        state, command, c.CreateVm(vm=body.vm, volumes=body.volumes, platform=body.platform)
+    )
+    return (state if old is None else restores.carried_on(state, old)), key
+
+
+def arrival(before: ClusterState, command: c.Command, body: c.ImportVm) -> tuple[str, ...]:
+    """Return the audit fields: created or replaced and, for a restored VM, the backup."""
+    how = body.vm.restoring
+    if how is UNSET:
+        return audit_descriptions.created(before, command, body)
+    source = (f"store={how.store}", f"backup={how.backup}", *restores.fencing_details(before, body))
+    return ("replaced" if how.revision else "created", *source)

@@ -1,0 +1,156 @@
+"""Rules for restoring VMs from backups, and the audit descriptions of backup actions."""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.record import Restoring, VmRecord, VmReport
+from blixard.model.vm_backup_commands import NoteVmBackups, VmRestored
+from blixard.state import failover
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import why_unknown
+from blixard.state.outcome import Refused
+from blixard.state.tables import vms as vm_table
+from blixard.state.tables.operations import left_there
+from blixard.state.vm import clones, permits
+
+Step = tuple[ClusterState, str]
+
+
+def why_not_replaced(state: ClusterState, vm: VmRecord) -> str:
+    """Return why the VM's disks cannot be replaced from a backup now, or '' if they can."""
+    if reason := permits.why_busy(state, vm) or clones.why_left_alone(state, vm):
+        return reason
+    if vm.state not in clones.OFF or vm.clone_of is not UNSET:
+        return f"VM {vm.name} is {vm.state}: it has to be stopped to get other disks"
+    if vm.kept_snapshots:
+        names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
+        return (
+            f"VM {vm.name} has the snapshots {names}, which would go with its disks: delete them "
+            "first, or restore it under another name"
+        )
+    return ""
+
+
+def why_not_taken_over(state: ClusterState, vm: VmRecord, node: str) -> str:
+    """Return why a VM whose host is off cannot be restored on `node`, or '' if it can.
+
+    The VM's state, snapshots and a pending deletion do not matter: its host cannot change them any
+    more, and keeps the disks as old disks.
+    """
+    if not why_unknown(state, vm.node):
+        return f"node {vm.node} answers: its host is not off"
+    if reason := failover.why_resolve_instead(state, vm):
+        return reason
+    operation = left_there(state, vm.uuid, node)
+    if vm.moving is not UNSET:
+        migration = state.operations[vm.moving]
+        if node in {migration.source, migration.target}:
+            operation = migration.id
+    if operation:  # The operation's cleanup would remove the restored files.
+        return (
+            f"node {node} has files of VM {vm.name} from migration {operation}: restore the VM on "
+            "another node, or cancel the migration and try again"
+        )
+    return ""
+
+
+def replaced(state: ClusterState, body: c.ImportVm) -> VmRecord | None:
+    """Return the VM that the restored VM replaces, if any."""
+    how = body.vm.restoring
+    return state.vms.get(body.vm.uuid) if how is not UNSET and how.revision else None
+
+
+def without(state: ClusterState, vm: VmRecord, volumes: tuple[str, ...]) -> ClusterState:
+    """Return the state without the VM and without its volumes that have these UUIDs."""
+    kept = state.volumes
+    for disk in vm.spec.disks:
+        if kept[disk.volume].uuid in volumes:
+            kept = kept.remove(disk.volume)
+    return replace(vm_table.remove(state, vm), volumes=kept)
+
+
+def make_way(state: ClusterState, body: c.ImportVm) -> ClusterState:
+    """Return the state without the VM being replaced, so that the restored VM can be created.
+
+    :raises Refused: if the old VM changed meanwhile or cannot be replaced.
+    """
+    how = body.vm.restoring
+    if how is UNSET or not how.revision:
+        return state
+    old = replaced(state, body)
+    if how.host_is_off is True:
+        return _taken_over(state, old, body, how)
+    if old is None or (old.revision, old.node) != (how.revision, body.vm.node):
+        raise Refused(Code.CONFLICT, f"VM {body.vm.name} changed meanwhile")
+    if reason := why_not_replaced(state, old):
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="replace")
+    return without(state, old, how.volumes)
+
+
+def _taken_over(
+    state: ClusterState, old: VmRecord | None, body: c.ImportVm, how: Restoring
+) -> ClusterState:
+    """As `make_way`, for a VM on another node: that node is fenced as in a failover."""
+    if old is None or old.revision != how.revision or old.node == body.vm.node:
+        raise Refused(Code.CONFLICT, f"VM {body.vm.name} changed meanwhile")
+    if reason := why_not_taken_over(state, old, body.vm.node):
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="replace")
+    names = [d.volume for d in old.spec.disks if state.volumes[d.volume].uuid in how.volumes]
+    state = failover.fenced(state, old, names, f"VM {old.name} was restored from a backup")
+    return without(state, state.vms[old.uuid], how.volumes)
+
+
+def fencing_details(before: ClusterState, body: c.ImportVm) -> tuple[str, ...]:
+    """Return the audit fields: the host that was confirmed to be off, and the VM's new node."""
+    how, old = body.vm.restoring, replaced(before, body)
+    if how is UNSET or how.host_is_off is not True or old is None:
+        return ()
+    return (f"host_is_off={old.node}", f"to={body.vm.node}")
+
+
+def carried_on(state: ClusterState, old: VmRecord) -> ClusterState:
+    """Return the state in which the restored VM continues the revisions and epoch of `old`.
+
+    Replicas are not carried over. They may be based on another image, so they are created again.
+    """
+    new = state.vms[old.uuid]
+    return vm_table.put(
+        state,
+        replace(
+            new,
+            revision=old.revision + 1,
+            config_revision=old.config_revision + 1,
+            power_generation=old.power_generation + 1,
+            report=VmReport(power_generation=old.power_generation),
+            created_at_ms=old.created_at_ms,
+            platform=old.platform,
+            epoch=old.epoch if new.node == old.node else old.permit_epoch + 1,
+            home=old.home,
+            recovery=old.recovery,
+        ),
+    )
+
+
+def restored(state: ClusterState, command: c.Command, body: VmRestored) -> Step:
+    """Record that a restored VM has its files."""
+    vm = permits.known(state, body.uuid)
+    return vm_table.put(state, replace(vm, restoring=UNSET)), vm.uuid
+
+
+def note(state: ClusterState, command: c.Command, body: NoteVmBackups) -> Step:
+    """Change nothing. The command exists only to produce an audit record."""
+    return state, body.name
+
+
+def about(state: ClusterState, body: NoteVmBackups) -> str:
+    """Return the resource name for the audit log: the VM, or else the backup store."""
+    return f"vm/{body.name}" if body.name else f"store/{body.store}"
+
+
+def noted(before: ClusterState, command: c.Command, body: NoteVmBackups) -> tuple[str, ...]:
+    """Return the audit fields: the action, the store and the backups."""
+    return (body.action, f"store={body.store}", *(f"backup={backup}" for backup in body.backups))

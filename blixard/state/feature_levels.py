@@ -1,0 +1,59 @@
+"""The rule for feature levels: a newer level is activated only when every node supports it."""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.state.cluster import ClusterState
+from blixard.state.outcome import Refused
+from blixard.state.placement import capacity
+
+_BROUGHT = {
+    c.TENANTS_LEVEL: "know of tenants, quotas and policies",
+    c.PLACING_LEVEL: "can keep copies of images",
+}
+"""Message fragments that describe what each level adds."""
+
+
+def known_to(state: ClusterState, name: str) -> int:
+    """Return the newest level that a node supports, or 0 if the node has not reported it."""
+    node = state.nodes.get(name)
+    if node is None:
+        return 0
+    return 0 if node.level is UNSET else node.level
+
+
+def known_to_all(state: ClusterState) -> int:
+    """Return the newest level that all nodes support, or 0 if any node has not reported it."""
+    names = state.members or state.nodes
+    return min((known_to(state, name) for name in names), default=0)
+
+
+def why_not_yet(state: ClusterState, level: int) -> str:
+    """Return why commands of a feature level cannot be proposed yet, or '' if it is active."""
+    if state.level >= level:
+        return ""
+    lacking = _BROUGHT.get(level, f"know feature level {level}")
+    return f"not all members {lacking}: install this version on each of them first"
+
+
+def activate(
+    state: ClusterState, command: c.Command, body: c.ActivateLevel
+) -> tuple[ClusterState, str]:
+    """Activate a newer feature level. Activating a level that is already active has no effect."""
+    if body.level <= state.level:
+        return state, str(state.level)
+    if body.level > known_to_all(state):
+        behind = [name for name in state.members if known_to(state, name) < body.level]
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"feature level {body.level} is unknown to {', '.join(sorted(behind)) or 'this node'}: "
+            "install a newer version there",
+            field="level",
+        )
+    if state.level < c.PLACEMENT_LEVEL <= body.level:
+        state = replace(state, placement_rules=capacity.fitting(state))
+    return replace(state, level=body.level), str(body.level)

@@ -1,0 +1,1 @@
+"""Rules for image records and their replicas. Start with `records`."""

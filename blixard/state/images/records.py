@@ -1,0 +1,177 @@
+"""Rules for adding and deleting image records, and for reports of damaged image replicas."""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.record import ImageRecord, VmRecord
+from blixard.model.tenant import SHARED, stored
+from blixard.state.cluster import ClusterState
+from blixard.state.images.witnesses import witnessed
+from blixard.state.outcome import Refused
+
+
+def its_holder(state: ClusterState, command: c.Command, body: c.PutImage | c.ImportVm) -> None:
+    """Check the proposer.
+
+    :raises Refused: PERMISSION_DENIED if the record claims a replica on another node.
+    """
+    if set(body.image.holders) - {command.proposer}:
+        raise Refused(Code.PERMISSION_DENIED, "a node reports only what it holds itself")
+
+
+def holder(
+    state: ClusterState, command: c.Command, body: c.ReportImage | c.HoldImage | c.DropReplica
+) -> None:
+    """Check the proposer.
+
+    :raises Refused: PERMISSION_DENIED if the replica is on another node.
+    """
+    if body.node != command.proposer:
+        raise Refused(Code.PERMISSION_DENIED, "a node reports only what it holds itself")
+
+
+def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[ClusterState, str]:
+    """Record an image. The content of a (name, version) never changes; replica nodes are merged."""
+    image = body.image
+    old = state.images.get(image.key)
+    if old is None:
+        if command.level >= c.IMAGE_NAMES_LEVEL:
+            _check_free(state, image)
+        created_at_ms = _date(state, command, image.name)
+        image = replace(image, created_at_ms=created_at_ms, tenant=stored(image.owner))
+        image = replace(image, witnesses=UNSET)  # A node cannot vouch for other nodes.
+    elif body.owner is not UNSET and body.owner != old.owner:
+        raise Refused(
+            Code.ALREADY_EXISTS,
+            f"there is an image {image.key} that is not yours: choose another name",
+            field="name",
+        )
+    elif old.sha256 != image.sha256:
+        raise Refused(
+            Code.ALREADY_EXISTS,
+            f"image {image.key} exists with sha256 {old.sha256}; its content never changes: "
+            "choose another version",
+            field="version",
+        )
+    else:
+        holders = tuple(sorted({*old.holders, *image.holders}))
+        tenant = old.tenant if image.tenant is UNSET else stored(image.owner)
+        manifest = image.manifest if old.manifest is UNSET else old.manifest
+        image = replace(
+            old, metadata=image.metadata, holders=holders, tenant=tenant, manifest=manifest
+        )
+        if command.level >= c.SOURCE_LEVEL and body.image.source is not UNSET:
+            image = replace(image, source=body.image.source)
+    image = witnessed(image, command, body.image.manifest)
+    return replace(state, images=state.images.insert(image.key, image)), image.key
+
+
+def _date(state: ClusterState, command: c.Command, name: str) -> int:
+    """Return the creation time for a new image.
+
+    The image recorded last must be the newest of its name, even if a wrong clock dated an earlier
+    version in the future.
+    """
+    newest = state.newest_image(name) if command.level >= c.CLOCKS_LEVEL else None
+    if newest is None or newest.created_at_ms <= state.clock_ms:
+        return state.clock_ms
+    return newest.created_at_ms + 1
+
+
+def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[ClusterState, str]:
+    """Remove an image record, unless a VM refers to its name or needs its otherwise unnamed
+    content.
+    """
+    key = f"{body.name}:{body.version}"
+    image = state.images.get(key)
+    if image is None:
+        raise Refused(Code.NOT_FOUND, f"there is no image {key}", field="name")
+    names = [other for other in state.images.values() if other.sha256 == image.sha256]
+    users = state.users_of(image.sha256)
+    if len(names) > 1:  # The content stays, so only VMs that use this name matter.
+        named = command.level >= c.IMAGE_NAMES_LEVEL
+        users = [vm for vm in users if named and (key, image.sha256) in vm.images]
+    if users:
+        # A caller who may delete the image must not learn of other tenants' VMs on the same
+        # content.
+        known = [vm for vm in users if image.owner in {vm.owner, SHARED}]
+        vm_names = [vm.name for vm in known]
+        listed = (
+            ", ".join(vm_names[:5]) + (" ..." if len(vm_names) > 5 else "") or "another tenant's"
+        )
+        count = len(known if command.level >= c.QUIET_LEVEL else users)
+        if not count:
+            raise Refused(
+                Code.FAILED_PRECONDITION, f"the content of image {key} is in use", field="name"
+            )
+        held = [
+            f"{vm.name}/{snapshot.name}"
+            for vm in known
+            for snapshot in vm.kept_snapshots
+            if snapshot.disc_sha256 == image.sha256 or image.sha256 in (snapshot.drivers or ())
+        ]
+        snapshots = f" and delete the snapshots with it ({', '.join(held[:5])})" if held else ""
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"image {key} is in use by {count} VM(s): {listed}; "
+            f"delete them, or eject it{snapshots}, first",
+            field="name",
+        )
+    return replace(state, images=state.images.remove(key)), key
+
+
+def _check_free(state: ClusterState, image: ImageRecord) -> None:
+    """Check that no VM uses the image's name for different content.
+
+    A VM can refer to a name that has no record. Older feature levels allowed deleting a name while
+    its content had another name, and removing a node deletes the images that only that node had.
+    """
+    for vm in state.vms.values():
+        for name, sha256 in vm.images:
+            if name == image.key and sha256 != image.sha256:
+                why = f"image {name} is taken"
+                if image.owner in {vm.owner, SHARED}:
+                    why = (
+                        f"VM {vm.name} has an image {name} with sha256 {sha256}, and a name stands "
+                        "for one content"
+                    )
+                raise Refused(
+                    Code.ALREADY_EXISTS, f"{why}: choose another version", field="version"
+                )
+
+
+def check_named(state: ClusterState, old: VmRecord | None, new: VmRecord) -> None:
+    """Check that the images that a new or changed VM refers to still have the expected content.
+
+    :raises Refused: CONFLICT if an image was deleted or replaced meanwhile.
+    """
+    if old is None and new.clone_of is not UNSET:
+        old = state.vms.get(new.clone_of)
+    known = () if old is None else old.images
+    for name, sha256 in new.images:
+        image = state.images.get(name)
+        if (name, sha256) not in known and (image is None or image.sha256 != sha256):
+            raise Refused(Code.CONFLICT, f"image {name} was deleted meanwhile", field="spec.image")
+
+
+def report(
+    state: ClusterState, command: c.Command, body: c.ReportImage
+) -> tuple[ClusterState, str]:
+    """Record whether a node's replica is damaged, under every name of the content."""
+    records = [image for image in state.images.values() if image.sha256 == body.sha256]
+    if not records:
+        raise Refused(
+            Code.NOT_FOUND, f"there is no image with sha256 {body.sha256}", field="sha256"
+        )
+    images = state.images
+    for image in records:
+        if command.level >= c.MENDING_LEVEL and body.node not in image.holders:
+            continue  # The replica was dropped concurrently.
+        others = {*image.damaged_on} - {body.node}
+        damaged = tuple(sorted(others | {body.node} if body.damaged else others)) or UNSET
+        images = images.insert(image.key, replace(image, damaged=damaged))
+    return replace(state, images=images), body.sha256

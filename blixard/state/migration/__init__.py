@@ -1,0 +1,1 @@
+"""Rules for migrations (`operations`) and for operations with several steps (`drain`)."""

@@ -1,0 +1,277 @@
+"""Rules for batch operations: draining a node, moving its VMs back, and rebalancing.
+
+The leader drives these operations, and leadership can change at any moment. Related facts therefore
+change atomically, in one command: a migration begins and its step becomes running; an operation is
+cancelled and no further step can begin; a drain completes and no guest runs on the node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.operation import (
+    ENDED,
+    OperationKind,
+    OperationRecord,
+    OperationState,
+    PlannedWay,
+    PlanRecord,
+    StepRecord,
+    StepState,
+)
+from blixard.model.placement import NodeState
+from blixard.model.record import VmRecord
+from blixard.model.vm import Power
+from blixard.state.cluster import ClusterState
+from blixard.state.outcome import Refused
+from blixard.state.placement import cordons
+from blixard.state.tables.operations import put, with_new
+
+Step = tuple[ClusterState, str]
+_S = OperationState
+
+UNDER_WAY = frozenset({_S.PREPARING, _S.TRANSFERRING})
+"""The states of an unfinished batch operation: before and after its first migration begins."""
+
+
+def under_way(state: ClusterState) -> OperationRecord | None:
+    """Return the unfinished batch operation. There is at most one."""
+    found = (
+        operation
+        for operation in state.operations.values()
+        if operation.plan is not UNSET and not operation.ended
+    )
+    return next(found, None)
+
+
+def node_state(state: ClusterState, node: str) -> NodeState:
+    """Return whether a node is active, cordoned, draining or drained."""
+    if node not in state.cordons:
+        return NodeState.ACTIVE
+    operation = under_way(state)
+    if (
+        operation is not None
+        and operation.kind is OperationKind.DRAIN_NODE
+        and operation.source == node
+    ):
+        return NodeState.DRAINING
+    return NodeState.CORDONED if cordons.guests(state, node) else NodeState.DRAINED
+
+
+def begin(state: ClusterState, command: c.Command, body: c.BeginPlan) -> Step:
+    """Begin a batch operation, unless another is in progress."""
+    new = body.operation
+    if new.plan is UNSET:
+        raise Refused(Code.INVALID_ARGUMENT, "an operation with several VMs has a plan")
+    if new.plan.at_once < 1:
+        raise Refused(Code.INVALID_ARGUMENT, "one VM at a time is the least")
+    if new.id in state.operations:
+        raise Refused(Code.CONFLICT, f"there was an operation {new.id} before: draw another id")
+    if (other := under_way(state)) is not None:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"operation {other.id} ({other.kind}) is under way: wait for it, or cancel it",
+        )
+    if new.kind is OperationKind.DRAIN_NODE:
+        state = _cordoned(state, command, new)
+        if left := _without_step(state, new.source, new.plan):
+            raise Refused(Code.CONFLICT, f"VM {left} came to be on {new.source} meanwhile")
+    elif body.uncordon:
+        state = cordons.lifted(state, new.target)
+    new = replace(
+        new,
+        state=_S.PREPARING,
+        principal=command.principal,
+        created_at_ms=state.clock_ms,
+        since_ms=state.clock_ms,
+    )
+    return with_new(state, new), new.id
+
+
+def _cordoned(state: ClusterState, command: c.Command, new: OperationRecord) -> ClusterState:
+    """Cordon the node to drain. An earlier cordon is kept and outlasts a cancelled drain."""
+    if new.source in state.cordons:
+        return state
+    state, _ = cordons.cordon(state, command, c.CordonNode(node=new.source, reason=new.message))
+    cordon = replace(state.cordons[new.source], operation=new.id)
+    return replace(state, cordons=state.cordons.insert(new.source, cordon))
+
+
+def _without_step(state: ClusterState, node: str, plan: PlanRecord) -> str:
+    """Return the name of a VM that must leave the node but has no step in the plan, or ''."""
+    planned = {step.vm for step in plan.steps}
+    return next((vm.name for vm in to_leave(state, node) if vm.uuid not in planned), "")
+
+
+def to_leave(state: ClusterState, node: str) -> list[VmRecord]:
+    """Return the node's VMs that need a drain step, sorted by name.
+
+    The drain only waits for VMs that are already shutting down or being deleted.
+    """
+    return [vm for vm in cordons.guests(state, node) if cordons.is_on(vm) and not vm.deleting]
+
+
+def with_move(state: ClusterState, new: OperationRecord) -> ClusterState:
+    """Return the state in which the step that a new migration belongs to is running.
+
+    :raises Refused: CONFLICT if the step cannot begin yet, or can no longer begin.
+    """
+    operation = state.operations.get(new.part_of or "")
+    if (
+        operation is None
+        or operation.plan is UNSET
+        or operation.ended
+        or operation.cancel is not UNSET
+    ):
+        raise Refused(Code.CONFLICT, f"operation {new.part_of} begins nothing any more")
+    steps = operation.plan.steps
+    running = sum(step.state is StepState.RUNNING for step in steps)
+    turn = (
+        place
+        for place, step in enumerate(steps)
+        if step.vm == new.vm and step.moves and step.state is StepState.WAITING
+    )
+    place = next(turn, None)
+    if place is None or running >= operation.plan.at_once:
+        raise Refused(
+            Code.CONFLICT, f"it is not the turn of VM {new.name} in operation {operation.id}"
+        )
+    step = replace(
+        steps[place],
+        state=StepState.RUNNING,
+        way=PlannedWay(new.way.value),
+        target=new.target,
+        operation=new.id,
+    )
+    return put(state, _further(state, operation, _S.TRANSFERRING, {place: step}))
+
+
+def advance(state: ClusterState, command: c.Command, body: c.AdvancePlan) -> Step:
+    """Record the leader's progress on a batch operation."""
+    old = state.operations.get(body.id)
+    if old is None or old.plan is UNSET:
+        raise Refused(Code.NOT_FOUND, f"there is no operation {body.id}", field="id")
+    if old.ended or old.turns != body.turn:
+        raise Refused(Code.CONFLICT, f"operation {old.id} went on since that was decided")
+    if body.state not in UNDER_WAY | ENDED:
+        raise Refused(Code.INVALID_ARGUMENT, f"operation {old.id} is never {body.state}")
+    new = replace(_further(state, old, body.state, body.steps), message=body.message)
+    for place, step in body.steps.items():
+        before = old.plan.steps[place] if place < len(old.plan.steps) else None
+        if step.state is StepState.RUNNING and (before is None or before.state is not step.state):
+            state = _ordered(state, step, body.stop_timeout_seconds)
+    if body.state is _S.COMPLETED and new.kind is OperationKind.DRAIN_NODE:
+        if left := still_there(state, new):
+            raise Refused(Code.CONFLICT, f"VM {left[0].name} is on {new.source} again")
+    elif body.state is _S.CANCELLED and new.kind is OperationKind.DRAIN_NODE:
+        state = _as_before(state, new)
+    return put(state, new), new.id
+
+
+def _ordered(state: ClusterState, step: StepRecord, stop_timeout_seconds: int) -> ClusterState:
+    """Return the state in which the step's VM is set to start or to shut down."""
+    vm = state.vms.get(step.vm)
+    if vm is None or vm.deleting or vm.moving is not UNSET:
+        raise Refused(Code.CONFLICT, f"VM {step.name} changed meanwhile")
+    if step.way is PlannedWay.START:
+        if reason := cordons.why_cordoned(state, vm.node):
+            raise Refused(Code.FAILED_PRECONDITION, reason)
+        return cordons.with_power(state, vm, Power.RUNNING)
+    if step.way is not PlannedWay.SHUT_DOWN:
+        raise Refused(Code.INVALID_ARGUMENT, f"the move of VM {step.name} begins by itself")
+    state = cordons.with_stopped(state, vm)
+    return cordons.with_power(state, vm, Power.STOPPED, stop_timeout_seconds)
+
+
+def still_there(state: ClusterState, operation: OperationRecord) -> list[VmRecord]:
+    """Return the VMs that keep a drain from completing.
+
+    These are the guests on the node, except those that the plan leaves there, and the VMs that were
+    already migrating to the node when the drain began.
+    """
+    steps = () if operation.plan is UNSET else operation.plan.steps
+    stay = {step.vm for step in steps if step.way is PlannedWay.LEAVE}
+    on_node = [vm for vm in cordons.guests(state, operation.source) if vm.uuid not in stay]
+    moves = [move for move in state.operations_sorted() if not move.ended]
+    coming = [state.vms.get(move.vm) for move in moves if move.target == operation.source]
+    return on_node + [vm for vm in coming if vm is not None]
+
+
+def cancelled(state: ClusterState, operation: OperationRecord) -> ClusterState:
+    """Return the state in which no more steps begin and running migrations are cancelled."""
+    steps = () if operation.plan is UNSET else operation.plan.steps
+    for step in steps:
+        move = state.operations.get(step.operation or "")
+        if move is not None and not move.ended and move.state is not _S.COMPLETING:
+            state = put(state, replace(move, cancel=True))
+    return put(state, replace(operation, cancel=True, turn=operation.turns + 1))
+
+
+def uncordon(state: ClusterState, command: c.Command, body: c.UncordonNode) -> Step:
+    """Uncordon a node, start the VMs that its drain shut down, and cancel a drain in progress."""
+    if body.node not in state.nodes:
+        raise Refused(Code.NOT_FOUND, f"there is no node {body.node}", field="name")
+    operation = under_way(state)
+    if (
+        operation is not None
+        and operation.kind is OperationKind.DRAIN_NODE
+        and operation.source == body.node
+    ):
+        state = cancelled(state, operation)
+    return cordons.lifted(state, body.node), body.node
+
+
+def without_node(state: ClusterState, node: str) -> ClusterState:
+    """Return the state after a node is removed: a drain of the node or a move back to it fails."""
+    operation = under_way(state)
+    if operation is None or node not in {operation.source, operation.target}:
+        return state
+    over = replace(operation, state=_S.FAILED, since_ms=state.clock_ms, message=f"{node} is gone")
+    return put(cancelled(state, operation), replace(over, turn=operation.turns + 1))
+
+
+def _as_before(state: ClusterState, operation: OperationRecord) -> ClusterState:
+    """Return the state after a cancelled drain.
+
+    The node is uncordoned if the drain cordoned it, and the VMs that the drain shut down start.
+    """
+    cordon = state.cordons.get(operation.source)
+    if cordon is None:
+        return state  # The node was uncordoned, which already started the VMs.
+    if cordon.operation == operation.id:
+        return cordons.lifted(state, operation.source)
+    steps = () if operation.plan is UNSET else operation.plan.steps
+    off = {step.vm for step in steps if step.way is PlannedWay.SHUT_DOWN}
+    return cordons.with_started(state, operation.source, off & set(cordon.stopped or ()))
+
+
+def _further(
+    state: ClusterState,
+    operation: OperationRecord,
+    now: OperationState,
+    changed: Mapping[int, StepRecord],
+) -> OperationRecord:
+    """Return the operation with the `changed` steps, keyed by position, replaced or appended.
+
+    The turn increases, which makes decisions based on the previous steps stale.
+
+    :raises Refused: INVALID_ARGUMENT for a position that is out of range.
+    """
+    assert operation.plan is not UNSET
+    steps = list(operation.plan.steps)
+    for place, step in sorted(changed.items()):
+        if not 0 <= place <= len(steps):
+            raise Refused(Code.INVALID_ARGUMENT, f"operation {operation.id} has no step {place}")
+        steps[place : place + 1] = [step]
+    return replace(
+        operation,
+        state=now,
+        turn=operation.turns + 1,
+        plan=replace(operation.plan, steps=tuple(steps)),
+        since_ms=operation.since_ms if now is operation.state else state.clock_ms,
+    )

@@ -1,0 +1,343 @@
+"""Rules for migrations, including the transfer of a VM's run permit.
+
+A VM belongs to one node. A migration changes that node only in `_moved`: when the source reports
+that the guest has left, or an operator confirms that the source's host is off. Files that an
+operation left on a node must be removed before the VM may migrate there again. The only other way
+to change a VM's node is in `blixard.state.failover`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.operation import (
+    ENDED,
+    OperationRecord,
+    OperationState,
+)
+from blixard.model.record import VmRecord
+from blixard.model.vm import VmState
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import why_unknown
+from blixard.state.migration import drain as plans
+from blixard.state.outcome import Refused
+from blixard.state.placement import affinity, cordons
+from blixard.state.replication import replicas as standbys
+from blixard.state.replication.old_disks import why_in_the_way
+from blixard.state.tables import vms as vm_table
+from blixard.state.tables.operations import left_there, put, with_new
+from blixard.state.vm import addresses, permits
+from blixard.state.vm.clones import why_left_alone
+
+Step = tuple[ClusterState, str]
+_S = OperationState
+
+_ON_THE_WAY = frozenset({_S.TRANSFERRING, _S.SWITCHING})
+"""States that share one `turn`, the counter that detects stale commands.
+
+The report that the guest is paused for switchover is only informational, and must not make another
+command stale: the guest stays paused until the report that it has left is applied.
+"""
+
+_SOURCE, _TARGET = "source", "target"
+_STEPS: Mapping[tuple[OperationState, OperationState], frozenset[str]] = {
+    (_S.PREPARING, _S.TRANSFERRING): frozenset({_TARGET}),
+    (_S.PREPARING, _S.FAILED): frozenset({_SOURCE, _TARGET}),
+    (_S.PREPARING, _S.CANCELLED): frozenset({_SOURCE}),
+    (_S.TRANSFERRING, _S.PREPARING): frozenset({_SOURCE}),  # Another attempt.
+    (_S.TRANSFERRING, _S.SWITCHING): frozenset({_SOURCE}),
+    (_S.TRANSFERRING, _S.COMPLETING): frozenset({_SOURCE}),
+    (_S.TRANSFERRING, _S.FAILED): frozenset({_SOURCE}),
+    (_S.TRANSFERRING, _S.CANCELLED): frozenset({_SOURCE}),
+    (_S.SWITCHING, _S.PREPARING): frozenset({_SOURCE}),
+    (_S.SWITCHING, _S.COMPLETING): frozenset({_SOURCE}),
+    (_S.SWITCHING, _S.FAILED): frozenset({_SOURCE}),
+    (_S.SWITCHING, _S.CANCELLED): frozenset({_SOURCE}),
+    (_S.COMPLETING, _S.COMPLETED): frozenset({_TARGET}),
+}
+"""The side that may propose each transition. Both sides may send updates within a state."""
+
+
+def begin(state: ClusterState, command: c.Command, body: c.BeginMigration) -> Step:
+    """Begin a migration, if the VM has not changed since the proposer's decision."""
+    new = body.operation
+    vm = permits.known(state, new.vm)
+    if vm.revision != body.expect_revision or vm.node != new.source:
+        raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
+    if new.id in state.operations:
+        raise Refused(Code.CONFLICT, f"there was an operation {new.id} before: draw another id")
+    if reason := why_not_moved(state, vm, new.target):
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
+    if body.forced is not True:
+        going = affinity.going_with(state, new.part_of)
+        affinity.check(state, command, vm, new.target, going)
+    new = replace(
+        new,
+        state=_S.PREPARING,
+        epoch=vm.permit_epoch,
+        principal=command.principal,
+        created_at_ms=state.clock_ms,
+        since_ms=state.clock_ms,
+        tenant=vm.tenant,
+        volumes=tuple(state.volumes[disk.volume].uuid for disk in vm.spec.disks) or UNSET,
+    )
+    if new.part_of is not UNSET:
+        state = plans.with_move(state, new)
+    vm = replace(vm, moving=new.id, revision=vm.revision + 1)
+    return vm_table.put(with_new(state, new), vm), new.id
+
+
+def why_not_moved(state: ClusterState, vm: VmRecord, target: str) -> str:
+    """Return why the VM cannot migrate to `target` now, or ''. Capacity and CPU are not checked."""
+    if vm.deleting:
+        return f"VM {vm.name} is being deleted"
+    if reason := permits.why_busy(state, vm):
+        return reason
+    if target not in state.nodes:
+        return f"there is no node {target}"
+    if target == vm.node:
+        return f"VM {vm.name} is on node {target} already"
+    if reason := cordons.why_cordoned(state, target):
+        return reason
+    if vm.report.state is VmState.CREATING or vm.clone_of is not UNSET:
+        return f"VM {vm.name} has no disk yet: wait until it is made"
+    if reason := why_left_alone(state, vm):
+        return reason
+    if vm.detaching is not UNSET:
+        return f"the guest of VM {vm.name} has not let go of the volumes {', '.join(vm.detaching)}"
+    if old := left_there(state, vm.uuid, target):
+        return (
+            f"node {target} still has files of VM {vm.name} from operation {old}: it removes them "
+            "by itself once it answers"
+        )
+    return why_in_the_way(state, vm, target)
+
+
+def who_takes_part(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -> None:
+    """Check the proposer.
+
+    :raises Refused: PERMISSION_DENIED if the node may not propose this transition.
+    """
+    operation = _known(state, body.id)
+    part = {operation.source: _SOURCE, operation.target: _TARGET}.get(command.proposer, "")
+    steps = _STEPS.get((body.seen, body.state), frozenset())
+    if not part or (body.seen is not body.state and part not in steps):
+        raise Refused(
+            Code.PERMISSION_DENIED,
+            f"{command.proposer} cannot take operation {operation.id} from {body.seen} to "
+            f"{body.state}",
+        )
+
+
+def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -> Step:
+    """Record a migration's progress. The transition to COMPLETING transfers the run permit."""
+    old = _known(state, body.id)
+    if old.state is not body.seen and not {old.state, body.seen} <= _ON_THE_WAY:
+        raise Refused(Code.CONFLICT, f"operation {old.id} is {old.state}, not {body.seen}")
+    if old.turn != body.turn:
+        raise Refused(Code.CONFLICT, f"operation {old.id} went on since that was decided")
+    if old.ended:
+        raise Refused(Code.FAILED_PRECONDITION, f"operation {old.id} is over: {old.state}")
+    new = replace(
+        old,
+        state=old.state if body.state is body.seen else body.state,
+        message=body.message,
+        progress=old.progress if body.progress is None else body.progress,
+        arrived=old.arrived if body.arrived is None else body.arrived or UNSET,
+    )
+    if body.sends:
+        new = replace(new, turn=old.turns + 1, sending=True, arrived=UNSET)
+        if command.level >= c.INTEGRITY_LEVEL:
+            new = replace(new, sent_at_ms=state.clock_ms)
+    if new.state is not old.state or (body.arrived and old.arrived is not True):
+        new = replace(new, since_ms=state.clock_ms)
+    if new.state is not old.state and not {new.state, old.state} <= _ON_THE_WAY:
+        new = replace(new, turn=old.turns + 1)
+    if body.state is _S.PREPARING and old.state is not _S.PREPARING:
+        tried = 0 if old.attempts is UNSET else old.attempts
+        new = replace(new, attempts=tried + 1, arrived=UNSET, sending=UNSET)
+    if body.state is _S.COMPLETING:
+        return _moved(state, new) if old.state is not _S.COMPLETING else (put(state, new), new.id)
+    if body.state in ENDED:
+        return _over(state, new), new.id
+    return put(state, new), new.id
+
+
+def cancel(state: ClusterState, command: c.Command, body: c.CancelOperation) -> Step:
+    """Request cancellation. The source aborts the migration if that is still possible.
+
+    A batch operation begins no further steps.
+    """
+    operation = state.operations.get(body.id)
+    if operation is not None and operation.plan is not UNSET:
+        if operation.ended:
+            why = f"operation {operation.id} is {operation.state}"
+            raise Refused(Code.FAILED_PRECONDITION, why, field="id")
+        return plans.cancelled(state, operation), operation.id
+    operation = _known(state, body.id)
+    if operation.ended or operation.state is _S.COMPLETING:
+        where = (
+            operation.source if operation.state in {_S.FAILED, _S.CANCELLED} else operation.target
+        )
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"operation {operation.id} is {operation.state}: VM {operation.name} is on node "
+            f"{where}",
+            field="id",
+        )
+    return put(state, replace(operation, cancel=True)), operation.id
+
+
+def expire(state: ClusterState, command: c.Command, body: c.ExpireOperation) -> Step:
+    """End a migration that has missed a deadline, or mark it as overdue if that is not safe.
+
+    The target removes its copy when a migration ends, and once the source has begun to send, that
+    copy may be the only one. The source aborts an overdue migration and then ends it.
+    """
+    old = _known(state, body.id)
+    if old.ended or old.state is not body.seen or old.turns != body.turn:
+        raise Refused(Code.CONFLICT, f"operation {old.id} has made progress meanwhile")
+    if old.may_have_left:
+        return put(state, replace(old, overdue=body.reason)), old.id
+    end = _S.CANCELLED if body.cancelled else _S.FAILED
+    new = replace(old, state=end, since_ms=state.clock_ms, message=body.reason)
+    return _over(state, new), old.id
+
+
+def expired(before: ClusterState, command: c.Command, body: c.ExpireOperation) -> tuple[str, ...]:
+    """Return the audit fields: the state in which the migration missed its deadline."""
+    return (f"operation={body.id}", f"deadline_missed={body.seen.value}")
+
+
+def resolve(state: ClusterState, command: c.Command, body: c.ResolveOperation) -> Step:
+    """Let the VM continue from the target's complete copy, after an operator fenced the source."""
+    operation = _known(state, body.id)
+    if operation.ended or operation.state is _S.COMPLETING:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"operation {operation.id} is {operation.state}: nothing is to be resolved",
+            field="id",
+        )
+    if not why_unknown(state, operation.source):
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"node {operation.source} answers, and knows by itself what became of VM "
+            f"{operation.name}",
+            field="id",
+        )
+    if operation.arrived is not True:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"node {operation.target} does not have VM {operation.name} whole: its one copy is "
+            f"on {operation.source}",
+            field="id",
+        )
+    message = f"the host of {operation.source} was said to be off"
+    return _moved(
+        state, replace(operation, state=_S.COMPLETING, since_ms=state.clock_ms, message=message)
+    )
+
+
+def itself(state: ClusterState, command: c.Command, body: c.TidyOperation) -> None:
+    """Check the proposer.
+
+    :raises Refused: PERMISSION_DENIED for a report about another node's files.
+    """
+    if body.node != command.proposer:
+        raise Refused(Code.PERMISSION_DENIED, "a node tells only of its own files")
+
+
+def tidy(state: ClusterState, command: c.Command, body: c.TidyOperation) -> Step:
+    """Record that a node has removed its leftover files of a finished operation."""
+    operation = _known(state, body.id)
+    return _without_leftover(state, operation, body.node), operation.id
+
+
+def without_node(state: ClusterState, node: str) -> ClusterState:
+    """Return the state after a node is removed: its migrations fail and its leftovers are dropped.
+
+    The node's VMs must already be removed from the state. A migration whose guest has already left
+    the node continues.
+    """
+    state = plans.without_node(state, node)
+    for old in tuple(state.operations.values()):
+        if old.plan is not UNSET:
+            continue
+        has_left = old.state is _S.COMPLETING and node == old.source
+        if not old.ended and node in {old.source, old.target} and not has_left:
+            state = given_up(state, old, f"{node} is gone")
+        state = _without_leftover(state, state.operations[old.id], node)
+    return state
+
+
+def given_up(state: ClusterState, operation: OperationRecord, why: str) -> ClusterState:
+    """Return the state in which a migration has failed, regardless of its source and target."""
+    return _over(state, replace(operation, state=_S.FAILED, since_ms=state.clock_ms, message=why))
+
+
+def not_to_be_tidied(state: ClusterState, vm: str, node: str) -> ClusterState:
+    """Return the state in which no operation requires `node` to remove its files of the VM."""
+    for operation in tuple(state.operations.values()):
+        if operation.vm == vm:
+            state = _without_leftover(state, operation, node)
+    return state
+
+
+def _without_leftover(state: ClusterState, operation: OperationRecord, node: str) -> ClusterState:
+    left = tuple(other for other in operation.leftovers if other != node)
+    return (
+        state
+        if left == operation.leftovers
+        else put(state, replace(operation, left_on=left or UNSET))
+    )
+
+
+def _moved(state: ClusterState, operation: OperationRecord) -> Step:
+    """Transfer the VM, its volumes and the run permit to the migration's target."""
+    vm = permits.known(state, operation.vm)
+    if (
+        vm.moving != operation.id
+        or vm.node != operation.source
+        or vm.permit_epoch != operation.epoch
+    ):
+        raise Refused(
+            Code.CONFLICT, f"operation {operation.id} does not have VM {vm.name} any more"
+        )
+    volumes = state.volumes
+    for disk in vm.spec.disks:
+        volumes = volumes.insert(disk.volume, replace(volumes[disk.volume], node=operation.target))
+    moved = replace(vm, node=operation.target, epoch=operation.epoch + 1, revision=vm.revision + 1)
+    # A replica on the VM's own node protects nothing.
+    moved = standbys.without(moved, operation.target)
+    state = vm_table.put(replace(state, volumes=volumes), addresses.arrived(state, moved))
+    return put(state, replace(operation, overdue=UNSET)), operation.id
+
+
+def _over(state: ClusterState, operation: OperationRecord) -> ClusterState:
+    """Return the state with the operation ended, its VM released and nodes with leftovers noted."""
+    vm = state.vms.get(operation.vm)
+    left = [node for node in (operation.source, operation.target) if vm is None or node != vm.node]
+    left_on = tuple(node for node in left if node in state.nodes)
+    state = put(state, replace(operation, left_on=left_on or UNSET, arrived=UNSET, sending=UNSET))
+    if vm is None or vm.moving != operation.id:
+        return state
+    return vm_table.put(state, replace(vm, moving=UNSET, revision=vm.revision + 1))
+
+
+def _known(state: ClusterState, name: str) -> OperationRecord:
+    """Return the migration of a single VM.
+
+    :raises Refused: if no operation has that ID, or the operation is a batch.
+    """
+    found = state.operations.get(name)
+    if found is None:
+        raise Refused(Code.NOT_FOUND, f"there is no operation {name}", field="id")
+    if found.plan is not UNSET:
+        why = f"operation {name} has several VMs: name the one that moves the VM"
+        raise Refused(Code.FAILED_PRECONDITION, why, field="id")
+    return found

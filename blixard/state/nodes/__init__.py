@@ -1,0 +1,1 @@
+"""Rules for membership and node removal, and the backup of the state."""

@@ -1,0 +1,87 @@
+"""Rules for enrolment tokens, which allow a host to join the cluster."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.member import EnrolmentRecord, MemberRole
+from blixard.state.access.tokens import ENDED_KEPT_MS
+from blixard.state.cluster import ClusterState
+from blixard.state.outcome import Refused
+
+Step = tuple[ClusterState, str]
+
+
+def create(state: ClusterState, command: c.Command, body: c.CreateEnrolment) -> Step:
+    """Add an enrolment token. IDs are random, so an existing ID belongs to another token."""
+    enrolment = body.enrolment
+    if enrolment.id in state.enrolments:
+        raise Refused(
+            Code.ALREADY_EXISTS,
+            f"enrolment token {enrolment.id} exists: draw another id",
+            field="id",
+        )
+    if enrolment.uses_left < 1:
+        raise Refused(Code.INVALID_ARGUMENT, "a token is for 1 host or more", field="uses")
+    if enrolment.role is MemberRole.VOTER and enrolment.uses_left > 1:
+        raise Refused(
+            Code.INVALID_ARGUMENT,
+            f"a token for {enrolment.uses_left} hosts makes no voters, since whoever finds it "
+            "could outvote the cluster: make one for each, or for agents and promote them",
+            field="role",
+        )
+    if command.level >= c.FORGETTING_LEVEL:
+        state = _forget(state, command.at_ms)
+    return _put(state, enrolment)
+
+
+def _forget(state: ClusterState, now_ms: int) -> ClusterState:
+    """Return the state without long-expired tokens. Uses the proposer's time, as for API tokens."""
+    enrolments = state.enrolments
+    for enrolment in state.enrolments.values():
+        if enrolment.expires_at_ms <= now_ms - ENDED_KEPT_MS:
+            enrolments = enrolments.remove(enrolment.id)
+    return replace(state, enrolments=enrolments)
+
+
+def revoke(state: ClusterState, command: c.Command, body: c.RevokeEnrolment) -> Step:
+    """Revoke an enrolment token. Idempotent."""
+    enrolment = state.enrolments.get(body.id)
+    if enrolment is None:
+        raise Refused(Code.NOT_FOUND, f"there is no enrolment token {body.id}", field="id")
+    return _put(state, replace(enrolment, revoked=True))
+
+
+def why_not_used(enrolment: EnrolmentRecord | None, now_ms: int) -> str:
+    """Return why a host cannot join with the token now, or '' if it can."""
+    if enrolment is None:
+        return "this cluster does not know the enrolment token"
+    if enrolment.revoked:
+        return f"enrolment token {enrolment.id} was revoked"
+    if not enrolment.uses_left:
+        return f"enrolment token {enrolment.id} is used up"
+    if enrolment.expires_at_ms <= now_ms:
+        return f"enrolment token {enrolment.id} has expired"
+    return ""
+
+
+def use(state: ClusterState, token_id: str, role: MemberRole) -> ClusterState:
+    """Return the state after one more host has joined with the token, in the given role."""
+    enrolment = state.enrolments.get(token_id)
+    if reason := why_not_used(enrolment, state.clock_ms):
+        raise Refused(Code.UNAUTHENTICATED, f"{reason}: ask for another one", field="token")
+    assert enrolment is not None
+    if role is not enrolment.role:
+        raise Refused(
+            Code.PERMISSION_DENIED,
+            f"enrolment token {token_id} makes a {enrolment.role}, not a {role}",
+            field="role",
+        )
+    return _put(state, replace(enrolment, uses_left=enrolment.uses_left - 1))[0]
+
+
+def _put(state: ClusterState, enrolment: EnrolmentRecord) -> Step:
+    enrolments = state.enrolments.insert(enrolment.id, enrolment)
+    return replace(state, enrolments=enrolments), enrolment.id

@@ -1,0 +1,142 @@
+"""Rules for cluster membership and Raft roles.
+
+The state holds the desired membership. The leader then changes the Raft configuration to match, one
+change at a time, so that each step survives a change of leader.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.member import MEMBER_ID_MAX, VOTERS_MAX, MemberRecord, MemberRole
+from blixard.state.cluster import ClusterState
+from blixard.state.nodes import enrolments, removal
+from blixard.state.outcome import Refused
+from blixard.state.tables import vms as vm_table
+
+Step = tuple[ClusterState, str]
+
+
+def is_stranger(state: ClusterState, command: c.Command) -> bool:
+    """Return whether the command's proposer is not, or is no longer, a member."""
+    known = not state.members or command.proposer in state.members
+    return command.level >= c.MEMBERS_LEVEL and not known
+
+
+def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> Step:
+    """Add a member. Every member except the first needs an enrolment token."""
+    member = body.member
+    if member.name in state.members:
+        raise Refused(
+            Code.ALREADY_EXISTS,
+            f"{member.name} is a member already: choose another name, or remove it first",
+            field="name",
+        )
+    if not 1 <= member.id <= MEMBER_ID_MAX:
+        raise Refused(Code.INVALID_ARGUMENT, f"no member has the number {member.id}", field="id")
+    if member.id in state.removed_members or state.member_of(member.id) is not None:
+        raise Refused(
+            Code.CONFLICT, f"number {member.id} was used before: draw another", field="id"
+        )
+    if body.level < state.level:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"{member.name} knows feature level {body.level} and the cluster works in "
+            f"{state.level}: install the version that its members run",
+        )
+    if body.enrolment and not state.members:
+        raise Refused(Code.CONFLICT, "the node that founds the cluster is no member yet")
+    if state.members:
+        state = enrolments.use(state, body.enrolment, member.role)
+    if member.role is MemberRole.VOTER:
+        if body.enrolment and state.enrolments[body.enrolment].or_agent is True and _full(state):
+            member = replace(member, role=MemberRole.AGENT)
+        else:
+            _check_room(state)
+    return _put(state, replace(member, joined_at_ms=state.clock_ms))
+
+
+def change(state: ClusterState, command: c.Command, body: c.ChangeMember) -> Step:
+    """Change a member's role or address."""
+    member = _known(state, body.name)
+    if body.role is not None and body.role is not member.role:
+        if body.role is MemberRole.VOTER:
+            _check_room(state)
+        else:
+            _check_other_voter(state, member)
+        member = replace(member, role=body.role)
+    if body.address is not None:
+        member = replace(member, address=body.address)
+    return _put(state, member)
+
+
+def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> Step:
+    """Remove a member, its node and the data that only it had. Its ID is refused from then on.
+
+    A voter must be demoted first. Otherwise the other nodes would reject its messages while the
+    Raft configuration still needs its vote.
+    """
+    member = state.members.get(body.name)
+    if member is None and body.name not in state.nodes:
+        raise Refused(Code.NOT_FOUND, f"there is no member {body.name}", field="name")
+    if body.id != (0 if member is None else member.id):
+        raise Refused(Code.CONFLICT, f"another host is {body.name} meanwhile", field="id")
+    if member is not None and member.role is MemberRole.VOTER:
+        _check_other_voter(state, member)
+        raise Refused(
+            Code.CONFLICT, f"{body.name} has a vote: make it a learner before it goes", field="name"
+        )
+    if not body.data_lost and (kept := removal.described(state, body.name)):
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"{body.name} alone has {kept}: delete them first, or say that they are lost",
+            field="data_lost",
+        )
+    state = removal.without(state, body.name)
+    state = vm_table.with_nodes(state, state.nodes.discard(body.name))
+    state = replace(
+        state, cordons=state.cordons.discard(body.name), rooms=state.rooms.discard(body.name)
+    )
+    state = replace(state, wrong_clocks=state.wrong_clocks.discard(body.name))
+    if member is not None:
+        removed = state.removed_members.insert(member.id)
+        members = state.members.remove(member.name)
+        state = replace(state, members=members, removed_members=removed)
+    return state, body.name
+
+
+def _known(state: ClusterState, name: str) -> MemberRecord:
+    member = state.members.get(name)
+    if member is None:
+        raise Refused(Code.NOT_FOUND, f"there is no member {name}", field="name")
+    return member
+
+
+def _full(state: ClusterState) -> bool:
+    return len(state.voters()) >= VOTERS_MAX
+
+
+def _check_room(state: ClusterState) -> None:
+    if _full(state):
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"the cluster has {VOTERS_MAX} voters, and more would only slow each change down: "
+            "demote one first, or keep this node without a vote",
+            field="role",
+        )
+
+
+def _check_other_voter(state: ClusterState, member: MemberRecord) -> None:
+    if [member] == state.voters():
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"{member.name} is the only voter, and nobody could decide without it: "
+            "make another member a voter first",
+            field="name",
+        )
+
+
+def _put(state: ClusterState, member: MemberRecord) -> Step:
+    return replace(state, members=state.members.insert(member.name, member)), member.name

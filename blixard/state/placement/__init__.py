@@ -1,0 +1,1 @@
+"""Rules for capacity, affinity, cordons and CPU baselines."""

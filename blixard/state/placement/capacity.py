@@ -1,0 +1,309 @@
+"""Capacity and overcommit rules for nodes.
+
+A command's demand on a node is found by comparing the states before and after the command, so one
+rule covers every command that uses capacity.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.placement import NodeLoad, PlacementRules
+from blixard.model.record import NodeRecord, VmRecord
+from blixard.model.taken import Taken, taken_of_host
+from blixard.model.volume import MIB
+from blixard.state.cluster import ClusterState
+from blixard.state.indexes import node_load
+from blixard.state.outcome import Refused
+from blixard.state.scope import ScopedState
+
+Step = tuple[ClusterState, str]
+
+_SUM = re.compile(r"\b\d+ are taken\b")
+
+
+def load(state: ClusterState, node: str) -> NodeLoad:
+    """Return a node's usage and limits. Both are empty for a tenant-scoped state."""
+    if isinstance(state, ScopedState):
+        return NodeLoad()
+    record, room = state.nodes.get(node), state.rooms.get(node)
+    most = Taken(0, 0) if record is None else most_of(state.placement_rules, record)
+    has = state.loads.get(node, node_load.NOTHING)
+    return NodeLoad(
+        memory_mib=has.memory_mib,
+        most_memory_mib=most.memory_mib,
+        vcpus=has.vcpus,
+        most_vcpus=most.vcpus,
+        disk_mib=0 if room is None else room.disk_mib,
+        free_disk_mib=0 if room is None else room.free_mib,
+    )
+
+
+def why_no_room(state: ClusterState, node: str, vm: VmRecord, *, on: bool | None = None) -> str:
+    """Return why `node` lacks capacity for the record `vm`, or '' if the VM fits.
+
+    Capacity that the node already reserves for this VM counts as available.
+
+    :param on: whether the guest will run on the node; None to derive this from the record.
+    """
+    reason, _ = next(_objections(state, node, vm, on=on), ("", ""))
+    return quiet(reason) if isinstance(state, ScopedState) else reason
+
+
+def why_no_memory(state: ClusterState, node: str, vm: VmRecord) -> str:
+    """Like `why_no_room`, but check only memory and CPUs, for a VM whose files are on the node."""
+    found = _objections(state, node, vm, on=None)
+    reason = next((reason for reason, kind in found if kind != "disk"), "")
+    return quiet(reason) if isinstance(state, ScopedState) else reason
+
+
+def quiet(reason: str) -> str:
+    """Remove the usage totals from a reason, for callers who may not see other tenants' usage."""
+    return _SUM.sub("too much is taken", reason)
+
+
+def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
+    """Check that a command has not exceeded a node's capacity.
+
+    The scheduler places a VM only where it fits. If the VM no longer fits, a concurrent command
+    took the capacity, and another node may still have enough.
+
+    :raises Refused: CONFLICT for such a placement, and RESOURCE_EXHAUSTED for any other command
+        that exceeds a node's capacity.
+    """
+    placed = isinstance(body, (c.CreateVm, c.ImportVm, c.BeginMigration))
+    if not placed and after.loads is before.loads:
+        return
+    code = Code.CONFLICT if placed else Code.RESOURCE_EXHAUSTED
+    again = isinstance(body, c.ChangeVm) and body.again is True
+    if before.placement_rules.enforced and not again:
+        for reason, kind in _lacking(before, after, body):
+            raise Refused(code, reason, field=_field(body, kind))
+
+
+def warnings(before: ClusterState, after: ClusterState, body: c.Body) -> tuple[str, ...]:
+    """Return the capacity limits that a command exceeds, if the limits are not enforced."""
+    if before.placement_rules.enforced or before.level < c.PLACEMENT_LEVEL:
+        return ()
+    return tuple(reason for reason, _ in _lacking(before, after, body))
+
+
+def fitting(state: ClusterState) -> PlacementRules:
+    """Return initial placement rules for a cluster that had none.
+
+    The limits allow all existing VMs to run at once, and exceeding them only causes a warning.
+    """
+    rules = PlacementRules(enforced=False)
+    sums: dict[str, Taken] = {}
+    for vm in state.vms.values():
+        size = taken_of_host(vm)
+        migration = None if vm.moving is UNSET else state.operations.get(vm.moving)
+        for name in {vm.node} if migration is None else {vm.node, migration.target}:
+            vcpus, memory_mib = sums.get(name, (0, 0))
+            sums[name] = Taken(vcpus + size.vcpus, memory_mib + size.memory_mib)
+    nodes = [(state.nodes[name], sizes) for name, sizes in sums.items() if name in state.nodes]
+    small = (node.memory_mib // 2 for node, _ in nodes)
+    rules = replace(rules, host_memory_mib=min([rules.host_memory_mib, *small]))
+    memory, cpus = [rules.memory_per_mille], [rules.cpus_per_mille]
+    for node, sizes in nodes:
+        if node.memory_mib:
+            memory.append(_per_mille(sizes.memory_mib, node.memory_mib - rules.host_memory_mib))
+        if node.cpus:
+            cpus.append(_per_mille(sizes.vcpus, node.cpus))
+    return replace(rules, memory_per_mille=max(memory), cpus_per_mille=max(cpus))
+
+
+def _per_mille(part: int, whole: int) -> int:
+    """Return `part` in thousandths of `whole`, rounded up."""
+    return -(-part * 1000 // whole)
+
+
+def _lacking(before: ClusterState, after: ClusterState, body: c.Body) -> Iterator[tuple[str, str]]:
+    """Yield (reason, resource kind) for each limit that a command's added demand exceeds."""
+    match body:
+        case c.CreateVm() | c.ImportVm():
+            uuid = body.vm.uuid
+        case c.ChangeVm() | c.RevertVm():
+            uuid = body.uuid
+        case c.BeginMigration():
+            uuid = body.operation.vm
+        case _:
+            return
+    vm, old = after.vms.get(uuid), before.vms.get(uuid)
+    if vm is None:
+        return
+    node = body.operation.target if isinstance(body, c.BeginMigration) else vm.node
+    has = _takes(before, old, node)
+    takes = _takes(after, vm, node)
+    grown = {
+        "memory": takes.memory_mib > has.memory_mib,
+        "vcpus": takes.vcpus > has.vcpus,
+        "disk": old is None or node != old.node,
+    }
+    # A migration's operation has its transfer size.
+    known = replace(before, operations=after.operations)
+    for reason, kind in _objections(known, node, vm, on=None):
+        if grown[kind]:
+            yield reason, kind
+
+
+def _field(body: c.Body, kind: str) -> str:
+    """Return the request field to blame for the exceeded limit."""
+    match body:
+        case c.BeginMigration():
+            return "target_node_id"
+        case c.RevertVm():
+            return "snapshot"
+        case _:
+            return {"memory": "spec.memory_mib", "vcpus": "spec.vcpus"}.get(kind, "spec.image")
+
+
+def _takes(state: ClusterState, vm: VmRecord | None, node: str) -> Taken:
+    """Return the CPUs and memory that a VM uses on `node`, its current node or migration target."""
+    if vm is None or not node_load.is_on(vm, state.operations):
+        return Taken(0, 0)
+    migration = None if vm.moving is UNSET else state.operations.get(vm.moving)
+    on_node = node == vm.node or (migration is not None and node == migration.target)
+    return taken_of_host(vm) if on_node else Taken(0, 0)
+
+
+def _objections(
+    state: ClusterState, node: str, vm: VmRecord, *, on: bool | None
+) -> Iterator[tuple[str, str]]:
+    """Yield (reason, resource kind) for each resource that `node` lacks for the VM."""
+    record = state.nodes.get(node)
+    if record is None:
+        yield f"there is no node {node}", "memory"
+        return
+    old = state.vms.get(vm.uuid)
+    own = node_load.NOTHING
+    if old is not None:
+        own = node_load.held(old, state.operations).get(node, node_load.NOTHING)
+    if node_load.is_on(vm, state.operations) if on is None else on:
+        rules, has = state.placement_rules, state.loads.get(node, node_load.NOTHING)
+        # Of the VMs that return to this node, the first to arrive gets the capacity.
+        if vm.home == node:
+            has, own = _without_due(has), _without_due(own)
+        most, needs = most_of(rules, record), taken_of_host(vm)
+        taken = has.memory_mib - own.memory_mib
+        if taken + needs.memory_mib > most.memory_mib:
+            yield (
+                f"node {node} gives its guests {most.memory_mib} MiB: {taken} are taken, VM "
+                f"{vm.name} needs {needs.memory_mib}",
+                "memory",
+            )
+        taken = has.vcpus - own.vcpus
+        if record.cpus and taken + needs.vcpus > most.vcpus:
+            yield (
+                f"node {node} gives its guests {most.vcpus} virtual CPUs: {taken} are taken, VM "
+                f"{vm.name} needs {needs.vcpus}",
+                "vcpus",
+            )
+    if reason := why_no_disk(state, node, vm):
+        yield reason, "disk"
+
+
+def why_no_disk(state: ClusterState, node: str, vm: VmRecord, *, brings: int = 0) -> str:
+    """Return why the node lacks disk space for the VM's files, or '' if they fit.
+
+    :param brings: bytes to be copied to the node, in addition to the images that it lacks.
+    """
+    room = state.rooms.get(node)
+    if room is None:
+        return ""
+    spare = room.disk_mib * state.placement_rules.free_disk_per_mille // 1000
+    awaited, files = _files(state, node, vm, brings)
+    free = max(room.free_mib - spare - awaited, 0)
+    if files <= free:
+        return ""
+    return (
+        f"the disk of node {node} has {free} MiB for more: the files of VM {vm.name} need {files}"
+    )
+
+
+def _without_due(load: node_load.Load) -> node_load.Load:
+    """Return the load without the reservations for guests that will return to the node later."""
+    return load._replace(
+        memory_mib=load.memory_mib - load.due_mib, vcpus=load.vcpus - load.due_vcpus
+    )
+
+
+def most_of(rules: PlacementRules, node: NodeRecord) -> Taken:
+    """Return the CPUs and memory that a node's guests may use in total."""
+    own_mib = min(rules.host_memory_mib, node.memory_mib)
+    return Taken(
+        node.cpus * rules.cpus_per_mille // 1000,
+        (node.memory_mib - own_mib) * rules.memory_per_mille // 1000,
+    )
+
+
+def _files(state: ClusterState, node: str, vm: VmRecord, brings: int) -> tuple[int, int]:
+    """Return the MiB of files already bound for `node`, and the additional MiB that `vm` needs.
+
+    An image that several VMs wait for is counted once.
+    """
+    images: dict[str, int] = {}
+    moved = 0
+    for uuid in state.loads.get(node, node_load.NOTHING).awaited:
+        if uuid != vm.uuid and (other := state.vms.get(uuid)) is not None:
+            images |= _missing_images(state, node, other)
+            moved += _to_move(state, node, other)
+    for uuid in state.holdings.get(node, ()):
+        other = state.vms[uuid]
+        if (
+            uuid != vm.uuid
+            and (replica := other.standby_on(node)) is not None
+            and not replica.is_whole
+        ):
+            images |= _missing_images(state, node, other)
+            moved += replica.size_bytes
+    own = _missing_images(state, node, vm)
+    more = sum(size for sha256, size in own.items() if sha256 not in images)
+    return _mib(sum(images.values()) + moved), _mib(more + brings + _to_move(state, node, vm))
+
+
+def _missing_images(state: ClusterState, node: str, vm: VmRecord) -> dict[str, int]:
+    """Return the size in bytes, by SHA-256, of each image that the VM needs and `node` lacks."""
+    found = ((sha256, state.images.get(key)) for key, sha256 in vm.images)
+    return {
+        sha256: image.size_bytes
+        for sha256, image in found
+        if image is not None and node not in image.holders
+    }
+
+
+def _to_move(state: ClusterState, node: str, vm: VmRecord) -> int:
+    """Return the bytes that a migration still has to send to `node`, as its source reported."""
+    migration = None if vm.moving is UNSET else state.operations.get(vm.moving)
+    if migration is None or migration.target != node or vm.node == node:
+        return 0
+    return max(migration.progress.bytes_total - migration.progress.bytes_done, 0)
+
+
+def _mib(size_bytes: int) -> int:
+    return -(-size_bytes // MIB)
+
+
+def set_rules(state: ClusterState, command: c.Command, body: c.SetPlacementRules) -> Step:
+    """Replace the cluster's capacity and overcommit rules."""
+    return replace(state, placement_rules=body.rules), "placement"
+
+
+def report_room(state: ClusterState, command: c.Command, body: c.ReportRoom) -> Step:
+    """Record a node's free disk space."""
+    return replace(state, rooms=state.rooms.insert(body.room.node, body.room)), body.room.node
+
+
+def itself(state: ClusterState, command: c.Command, body: c.ReportRoom) -> None:
+    """Check the proposer.
+
+    :raises Refused: PERMISSION_DENIED for a report about another node's disk.
+    """
+    if body.room.node != command.proposer:
+        raise Refused(Code.PERMISSION_DENIED, "a node tells only of its own disk")

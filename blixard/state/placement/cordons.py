@@ -1,0 +1,158 @@
+"""Rules for cordoned nodes, which accept no new VMs and start none.
+
+The rules apply to every caller and are checked before a guest is stopped. A running guest may still
+be restarted, reset or reverted, because refusing the second half would leave it off.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.placement import CordonRecord
+from blixard.model.record import VmRecord
+from blixard.model.vm import Power, VmState
+from blixard.state.cluster import ClusterState
+from blixard.state.indexes import node_load
+from blixard.state.outcome import Refused
+from blixard.state.tables import vms as vm_table
+
+Step = tuple[ClusterState, str]
+
+_ON = frozenset({VmState.RUNNING, VmState.PAUSED})
+
+
+def cordon(state: ClusterState, command: c.Command, body: c.CordonNode) -> Step:
+    """Cordon a node. An explicit cordon stays in place even if a drain is cancelled."""
+    if body.node not in state.nodes:
+        raise Refused(Code.NOT_FOUND, f"there is no node {body.node}", field="name")
+    old = state.cordons.get(body.node)
+    if old is None:
+        new = CordonRecord(
+            node=body.node,
+            reason=body.reason,
+            principal=command.principal,
+            since_ms=state.clock_ms,
+        )
+    else:
+        new = replace(old, reason=body.reason or old.reason, operation=UNSET)
+    return replace(state, cordons=state.cordons.insert(body.node, new)), body.node
+
+
+def check(state: ClusterState, body: c.Body) -> None:
+    """Check that a command does not create or start a VM on a cordoned node.
+
+    For migrations, see :func:`blixard.state.migration.operations.why_not_moved`.
+
+    :raises Refused: FAILED_PRECONDITION if it does.
+    """
+    if state.cordons and (reason := why_refused(state, body)):
+        field = "on_node" if isinstance(body, c.CreateVm | c.ImportVm) else "name"
+        raise Refused(Code.FAILED_PRECONDITION, reason, field=field)
+
+
+def why_refused(state: ClusterState, body: c.Body | None) -> str:
+    """Return why a cordon blocks the command, or '' if none does."""
+    match body:
+        case c.CreateVm() | c.ImportVm():
+            return why_cordoned(state, body.vm.node)
+        case c.ChangeVm() | c.RevertVm() if body.power not in {None, Power.STOPPED}:
+            vm = state.vms.get(body.uuid)
+            if vm is not None and not is_on(vm) and (why := why_cordoned(state, vm.node)):
+                return f"VM {vm.name} is off, and {why}"
+    return ""
+
+
+def why_cordoned(state: ClusterState, node: str) -> str:
+    """Return a message if the node is cordoned, or else ''."""
+    found = state.cordons.get(node)
+    if found is None:
+        return ""
+    because = f" ({found.reason})" if found.reason else ""
+    return (
+        f"node {node} is cordoned{because}: it takes no new VMs, and starts none, until somebody "
+        f"says 'blixard node uncordon {node}'"
+    )
+
+
+def why_off(state: ClusterState, vm: VmRecord) -> str:
+    """Return a message if a drain of its node shut the VM down, or else ''."""
+    cordon = state.cordons.get(vm.node)
+    if cordon is None or cordon.stopped is UNSET or vm.uuid not in cordon.stopped:
+        return ""
+    return f"it could not leave node {vm.node}, and starts again once that takes VMs"
+
+
+def is_on(vm: VmRecord) -> bool:
+    """Return whether the guest is on or about to start. A guest that is shutting down is not on."""
+    return vm.report.state in _ON if vm.settled else vm.power is not Power.STOPPED
+
+
+def guests(state: ClusterState, node: str) -> list[VmRecord]:
+    """Return the node's VMs whose guests may be running, sorted by name.
+
+    The host must not be shut down while any remain. A VM with a pending power change counts,
+    because a start followed at once by a stop may have left the guest running. A VM that is being
+    deleted also counts.
+    """
+    found = (vm for vm in state.vms_on(node) if _may_be_on(state, vm))
+    return sorted(found, key=lambda vm: vm.name)
+
+
+def _may_be_on(state: ClusterState, vm: VmRecord) -> bool:
+    return vm.deleting or not vm.settled or node_load.is_on(vm, state.operations)
+
+
+def with_stopped(state: ClusterState, vm: VmRecord) -> ClusterState:
+    """Return the state in which the VM is marked to start when its node is uncordoned."""
+    old = state.cordons.get(vm.node)
+    if old is None:
+        raise Refused(Code.CONFLICT, f"node {vm.node} takes VMs again")
+    stopped = () if old.stopped is UNSET else old.stopped
+    new = replace(old, stopped=tuple(sorted({*stopped, vm.uuid})))
+    return replace(state, cordons=state.cordons.insert(vm.node, new))
+
+
+def lifted(state: ClusterState, node: str) -> ClusterState:
+    """Return the state with the node uncordoned and the VMs that its drain stopped set to run."""
+    old = state.cordons.get(node)
+    if old is None:
+        return state
+    state = with_started(state, node, () if old.stopped is UNSET else old.stopped)
+    return replace(state, cordons=state.cordons.discard(node))
+
+
+def with_started(state: ClusterState, node: str, uuids: Collection[str]) -> ClusterState:
+    """Return the state in which the given VMs, which a drain shut down, are set to run again.
+
+    VMs that have left the node, are being deleted or are no longer set to be stopped are skipped.
+    """
+    for uuid in sorted(uuids):
+        vm = state.vms.get(uuid)
+        if vm is not None and vm.node == node and vm.power is Power.STOPPED and not vm.deleting:
+            state = with_power(state, vm, Power.RUNNING)
+    if (old := state.cordons.get(node)) is None or old.stopped is UNSET:
+        return state
+    left = tuple(uuid for uuid in old.stopped if uuid not in uuids)
+    new = replace(old, stopped=left or UNSET)
+    return replace(state, cordons=state.cordons.insert(node, new))
+
+
+def with_power(
+    state: ClusterState, vm: VmRecord, power: Power, stop_timeout_seconds: int = 0
+) -> ClusterState:
+    """Return the state with a new desired power state for the VM."""
+    new = replace(
+        vm,
+        power=power,
+        power_generation=vm.power_generation + 1,
+        revision=vm.revision + 1,
+        action=UNSET,
+        stop_force=False,
+        stop_timeout_seconds=stop_timeout_seconds,
+    )
+    return vm_table.put(state, new)

@@ -1,0 +1,1 @@
+"""Rules for replicas, old disks and split brains."""

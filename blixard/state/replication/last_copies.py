@@ -1,0 +1,71 @@
+"""Finds the VMs that depend on the replicas that a node stores."""
+
+from __future__ import annotations
+
+from blixard.model.record import VmRecord
+from blixard.model.vm import VmState
+from blixard.model.volume import VolumeState
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import why_unknown
+from blixard.state.vm.disk_damage import described, known_damage
+
+
+def replicated_on(state: ClusterState, node: str) -> list[VmRecord]:
+    """Return the VMs of other nodes that have a complete replica on `node`, sorted by name."""
+    vms = (state.vms[uuid] for uuid in state.holdings.get(node, ()))
+    found = (
+        vm
+        for vm in vms
+        # The lookup by name hides other tenants' VMs.
+        if vm.node != node and not vm.deleting and state.vm(vm.name) is not None
+        if (replica := vm.standby_on(node)) is not None and replica.is_whole
+    )
+    return sorted(found, key=lambda vm: vm.name)
+
+
+def has_equal_replica(state: ClusterState, vm: VmRecord, node: str) -> bool:
+    """Return whether a reachable third node has a replica at least as new as that on `node`."""
+    replica = vm.standby_on(node)
+    assert replica is not None, "the caller has the VM from replicated_on"
+    return any(
+        other.is_whole
+        and other.node not in {node, vm.node}
+        and other.taken_at_ms >= replica.taken_at_ms
+        and not why_unknown(state, other.node)
+        for other in vm.kept_standbys
+    )
+
+
+def why_source_in_doubt(state: ClusterState, vm: VmRecord) -> str:
+    """Return why the disks on the VM's own node may be lost, or '' if nothing suggests it."""
+    if silent := why_unknown(state, vm.node):
+        return silent
+    if damage := known_damage(vm):
+        return f"on node {vm.node}, {described(damage)}"
+    if vm.report.state is VmState.FAILED:
+        return f"the VM has failed on node {vm.node}"
+    if vm.recovering:
+        return f"its failover to node {vm.node} is not complete"
+    for disk in vm.spec.disks:
+        if state.volumes[disk.volume].state is VolumeState.FAILED:
+            return f"its volume {disk.volume} has failed"
+    return ""
+
+
+def last_copies(state: ClusterState, node: str) -> dict[str, str]:
+    """Return the VMs whose last good disks may be on `node`, by name, each with the reason.
+
+    Those disks are a replica, or the old disk of a failover that has not promoted its replica yet.
+    """
+    found = {
+        vm.name: reason
+        for vm in replicated_on(state, node)
+        if not has_equal_replica(state, vm, node) and (reason := why_source_in_doubt(state, vm))
+    }
+    for old in state.old_disks.values():
+        vm = state.vms.get(old.vm)
+        if vm is None or vm.node == node or old.node != node or old.deleting or vm.deleting:
+            continue
+        if vm.recovering:
+            found[vm.name] = why_source_in_doubt(state, vm)
+    return found

@@ -1,0 +1,66 @@
+"""Rules for VM replicas. Only the node with the VM's run permit reports where they are."""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.record import VmRecord
+from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
+from blixard.state.cluster import ClusterState
+from blixard.state.outcome import Refused
+from blixard.state.tables import vms as vm_table
+from blixard.state.vm import permits
+
+Step = tuple[ClusterState, str]
+
+
+def report(state: ClusterState, command: c.Command, body: ReportStandbys) -> Step:
+    """Record the replicas that the VM's node reports, if the report has the current permit
+    epoch.
+    """
+    vm = permits.known(state, body.uuid)
+    if body.epoch != vm.permit_epoch:
+        raise Refused(Code.CONFLICT, f"VM {vm.name} has another permit by now")
+    nodes = [replica.node for replica in body.standbys]
+    if vm.node in nodes or len(set(nodes)) < len(nodes):
+        raise Refused(Code.INVALID_ARGUMENT, "each copy of a VM is on another node")
+    for node in nodes:
+        if node not in state.nodes:
+            raise Refused(Code.CONFLICT, f"node {node} is not a member")
+    return vm_table.put(state, replace(vm, standbys=body.standbys or UNSET)), vm.uuid
+
+
+def lose(state: ClusterState, command: c.Command, body: LoseStandby) -> Step:
+    """Record that a node lost its complete replica, unless a newer replica has arrived since."""
+    vm = permits.known(state, body.uuid)
+    old = vm.standby_on(body.node)
+    if old is None or old.checkpoint != body.checkpoint:
+        raise Refused(Code.CONFLICT, f"the copy of VM {vm.name} on {body.node} is another by now")
+    lost = StandbyRecord(node=old.node, size_bytes=old.size_bytes, error=body.error)
+    standbys = tuple(lost if replica is old else replica for replica in vm.kept_standbys)
+    return vm_table.put(state, replace(vm, standbys=standbys)), vm.uuid
+
+
+def its_holder(state: ClusterState, command: c.Command, body: LoseStandby) -> None:
+    """Check the proposer.
+
+    :raises Refused: PERMISSION_DENIED for a replica on another node.
+    """
+    if body.node != command.proposer:
+        raise Refused(Code.PERMISSION_DENIED, "a node tells only of its own copies")
+
+
+def without(vm: VmRecord, node: str) -> VmRecord:
+    """Return the VM's record without its replica on `node`."""
+    left = tuple(replica for replica in vm.kept_standbys if replica.node != node)
+    return replace(vm, standbys=left or UNSET)
+
+
+def without_holder(state: ClusterState, node: str) -> ClusterState:
+    """Return the state without the replicas that a removed node stored."""
+    for uuid in sorted(state.holdings.get(node, ())):
+        state = vm_table.put(state, without(state.vms[uuid], node))
+    return state

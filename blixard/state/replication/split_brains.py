@@ -1,0 +1,87 @@
+"""Split brains: a guest kept running on its old host after its VM had failed over.
+
+The finding is part of the old disk's record, because that disk has the diverged writes. It is
+reported until an operator deletes the disk.
+"""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.vm_recovery import OldDiskRecord, ReportSplitBrain
+from blixard.state.cluster import ClusterState
+from blixard.state.replication.old_disks import counted
+
+
+def report(
+    state: ClusterState, command: c.Command, body: ReportSplitBrain
+) -> tuple[ClusterState, str]:
+    """Mark the old disk. The command's proposer check has established that it exists."""
+    old = state.old_disks[body.id]
+    if old.split_brain_at_ms is UNSET:
+        marked = replace(old, split_brain_at_ms=state.clock_ms)
+        state = replace(state, old_disks=state.old_disks.insert(old.id, marked))
+    return state, old.id
+
+
+def about(before: ClusterState, body: ReportSplitBrain) -> str:
+    """Return the audit resource. The VM is found by UUID: another VM may have its old name."""
+    old = before.old_disks.get(body.id)
+    vm = None if old is None else before.vms.get(old.vm)
+    return f"old-disk/{body.id}" if vm is None else f"vm/{vm.name}"
+
+
+def details(before: ClusterState, command: c.Command, body: ReportSplitBrain) -> tuple[str, ...]:
+    """Return the audit fields: where the guest still ran, and since when it had no permit."""
+    old = before.old_disks.get(body.id)
+    if old is None:
+        return (f"old_disk={body.id}",)
+    since = f"{_moment(old.at_ms):%Y-%m-%dT%H:%M:%SZ}"
+    return (f"old_disk={body.id}", f"still_ran_on={old.node}", f"failover_at={since}")
+
+
+def unresolved(state: ClusterState) -> list[OldDiskRecord]:
+    """Return the old disks of split brains, on the nodes of the cluster."""
+    return [old for old in counted(state) if old.split_brain_at_ms is not UNSET]
+
+
+def describe(state: ClusterState, uuid: str) -> str:
+    """Return the status message about a VM's split brains, or '' if it had none."""
+    return _messages.of(state).get(uuid, "") if state.old_disks else ""
+
+
+class _Messages:
+    """Caches the messages, so that listing all VMs does not scan all old disks for each VM."""
+
+    def __init__(self) -> None:
+        self._old_disks: object = None
+        self._by_vm: dict[str, str] = {}
+
+    def of(self, state: ClusterState) -> dict[str, str]:
+        """Return the messages by VM UUID."""
+        if self._old_disks is not state.old_disks:
+            by_vm: dict[str, list[str]] = {}
+            for old in sorted(state.old_disks.values(), key=lambda old: (old.at_ms, old.id)):
+                if old.split_brain_at_ms is not UNSET:
+                    by_vm.setdefault(old.vm, []).append(_message(old, old.split_brain_at_ms))
+            self._old_disks = state.old_disks
+            self._by_vm = {uuid: "; ".join(messages) for uuid, messages in by_vm.items()}
+        return self._by_vm
+
+
+_messages = _Messages()
+
+
+def _message(old: OldDiskRecord, found_at_ms: int) -> str:
+    return (
+        f"split brain: after its failover the guest kept running on node {old.node} until "
+        f"{_moment(found_at_ms):%Y-%m-%d %H:%M:%S} UTC, and old disk {old.id} has those writes"
+    )
+
+
+def _moment(at_ms: int) -> datetime:
+    return datetime.fromtimestamp(at_ms // 1000, UTC)

@@ -1,0 +1,1 @@
+"""The tables of VMs and operations. Writing through them keeps the indexes current."""

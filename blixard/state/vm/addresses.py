@@ -1,0 +1,122 @@
+"""Rules for assigning addresses on the `nat` network.
+
+An address belongs to one VM in the whole cluster, so the VM can keep the address on any node. Two
+VMs on different nodes share an address only if their nodes assigned it before ADDRESSES_LEVEL, or
+if the subnet had no free address left.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.record import VmRecord
+from blixard.model.subnet import in_turn, is_guests, room
+from blixard.model.vm import NAT_NETWORK, NicSpec
+from blixard.state.cluster import ClusterState
+from blixard.state.indexes.addresses import had
+from blixard.state.outcome import Refused
+from blixard.state.tables import vms as vm_table
+from blixard.state.vm import permits
+
+
+def subnet_of(state: ClusterState, node: str) -> str:
+    """Return the subnet of a node's `nat` network, or '' if the node has not reported it."""
+    record = state.nodes.get(node)
+    found: str | UnsetType = UNSET if record is None else record.nat_subnet
+    return found or ""
+
+
+def others(state: ClusterState, address: str, uuid: str) -> Iterator[VmRecord]:
+    """Yield the VMs that have `address`, except the VM `uuid`."""
+    for other in state.addresses.get(address, ()):
+        if other != uuid:
+            yield state.vms[other]
+
+
+def is_free_at(state: ClusterState, address: str, uuid: str, node: str) -> bool:
+    """Return whether no other VM on `node` has `address`."""
+    return all(other.node != node for other in others(state, address, uuid))
+
+
+def is_full(state: ClusterState, subnet: str) -> bool:
+    """Return whether every address of the subnet is assigned to a VM, on any node."""
+    if len(state.addresses) < room(subnet):
+        return False
+    return all(address in state.addresses for address in in_turn(subnet, "00:00:00:00:00:00"))
+
+
+def check(state: ClusterState, vm: VmRecord, old: Iterable[NicSpec]) -> None:
+    """Validate the VM's addresses that are not on its previous interfaces `old`.
+
+    :raises Refused: CONFLICT if the subnet changed or an address was taken after it was chosen.
+    """
+    subnet = subnet_of(state, vm.node)
+    for address in sorted(had(vm.spec.nics) - had(old)):
+        if not subnet or not is_guests(subnet, address):
+            message = f"network nat of node {vm.node} has another subnet since"
+            raise Refused(Code.CONFLICT, message, field="spec.nics")
+        free = is_free_at(state, address, vm.uuid, vm.node)
+        if not free or (any(others(state, address, vm.uuid)) and not is_full(state, subnet)):
+            message = f"another VM was given {address} meanwhile"
+            raise Refused(Code.CONFLICT, message, field="spec.nics")
+
+
+def arrived(state: ClusterState, vm: VmRecord) -> VmRecord:
+    """Return the record of a VM that has changed nodes, without addresses it cannot use there.
+
+    The new node then assigns replacements.
+    """
+    subnet = subnet_of(state, vm.node)
+    if not subnet:
+        return vm  # The node reports its subnet at its next start and checks its VMs then.
+
+    def stays(address: str | UnsetType) -> bool:
+        if not address or not is_guests(subnet, address):
+            return False
+        return is_free_at(state, address, vm.uuid, vm.node)
+
+    nics = tuple(
+        replace(nic, address="") if nic.network == NAT_NETWORK and not stays(nic.address) else nic
+        for nic in vm.spec.nics
+    )
+    return vm if nics == vm.spec.nics else replace(vm, spec=replace(vm.spec, nics=nics))
+
+
+def give(
+    state: ClusterState, command: c.Command, body: c.GiveAddresses
+) -> tuple[ClusterState, str]:
+    """Record the addresses that a VM's node has chosen, or had already assigned to the guest.
+
+    A VM on another node may have the same address. Both guests keep their addresses.
+    """
+    vm = permits.known(state, body.uuid)
+    if vm.deleting or vm.revision != body.expect_revision:
+        raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
+    permits.check_idle(state, vm)
+    subnet = subnet_of(state, vm.node)
+    for address in sorted(body.addresses.values()):
+        if not subnet or not is_guests(subnet, address):
+            raise Refused(Code.CONFLICT, f"{address} is no guest's on node {vm.node}")
+        if not is_free_at(state, address, vm.uuid, vm.node):
+            raise Refused(Code.CONFLICT, f"another VM was given {address} meanwhile")
+    nics = tuple(
+        replace(nic, address=body.addresses[nic.mac])
+        if nic.network == NAT_NETWORK and nic.mac in body.addresses
+        else nic
+        for nic in vm.spec.nics
+    )
+    if len(had(nics)) < sum(bool(nic.address) for nic in nics):
+        raise Refused(Code.CONFLICT, f"two interfaces of VM {vm.name} would have one address")
+    new = replace(
+        vm,
+        spec=replace(vm.spec, nics=nics),
+        revision=vm.revision + 1,
+        config_revision=vm.config_revision + 1,
+        reboot_revision=vm.needs_boot_of,
+    )
+    return vm_table.put(state, new), vm.uuid

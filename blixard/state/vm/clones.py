@@ -1,0 +1,209 @@
+"""Rules for clones: which VMs can be cloned, and the limits on the source during the copy.
+
+The limits are enforced here, not by the node that copies, so that they survive a crash during the
+copy. The source must stay on its node and keep its disks and snapshots. For a plain file copy the
+source must also stay off. If the clone has `cloning` set, the source's guest may run.
+"""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.record import Cloning, VmRecord
+from blixard.model.vm import Power, SnapshotState, VmState
+from blixard.model.volume import VolumeState
+from blixard.state.cluster import ClusterState
+from blixard.state.outcome import Refused
+from blixard.state.tables import vms as vm_table
+from blixard.state.vm import permits
+
+OFF = frozenset({VmState.STOPPED, VmState.FAILED})
+
+
+def _why_no_disk(source: VmRecord) -> str:
+    if source.deleting:
+        return f"VM {source.name} is being deleted"
+    if source.moving is not UNSET:
+        return f"VM {source.name} is on its way to another node"
+    if source.clone_of is not UNSET:
+        return f"VM {source.name} has no disk of its own yet: it is being cloned itself"
+    if source.report.state is VmState.CREATING or source.restoring is not UNSET:
+        return f"VM {source.name} has no disk yet: wait until it is made"
+    return ""
+
+
+def why_not_as(state: ClusterState, source: VmRecord, cloning: Cloning) -> str:
+    """Return why the source's disks cannot be copied as `cloning` specifies, or '' if they can."""
+    if reason := _why_no_disk(source) or ("" if cloning.snapshot else why_saved(source)):
+        return reason
+    if source.reverting_to is not None:
+        return f"VM {source.name} is being reverted to snapshot {source.reverting_to.snapshot}"
+    states = {snapshot.name: snapshot.state for snapshot in source.kept_snapshots}
+    for name, snapshot_state in states.items():
+        if snapshot_state in {SnapshotState.CREATING, SnapshotState.DELETING}:
+            return (
+                f"snapshot {name} of VM {source.name} is {snapshot_state}: wait until that is done"
+            )
+    if cloning.snapshot and states.get(cloning.snapshot) is not SnapshotState.READY:
+        return f"VM {source.name} has no snapshot {cloning.snapshot} that is ready"
+    has = {disk.volume for disk in source.spec.disks}
+    for name in cloning.volumes.values():
+        if name not in has:
+            return f"VM {source.name} no longer has volume {name}"
+        if (volume := state.volumes[name]).state is not VolumeState.READY:
+            return f"volume {name} of VM {source.name} is {volume.state}, not ready"
+    return ""
+
+
+def why_not_cloned(source: VmRecord) -> str:
+    """Return why the root disk is in use or does not hold the complete VM, or '' otherwise."""
+    if reason := _why_no_disk(source):
+        return reason
+    if source.state not in OFF:
+        return f"VM {source.name} is {source.state}: stop it first, so that nothing writes its disk"
+    if reason := why_saved(source):
+        return reason
+    if source.reverting_to is not None:
+        return f"VM {source.name} is being reverted to snapshot {source.reverting_to.snapshot}"
+    if source.spec.disks:
+        names = ", ".join(disk.volume for disk in source.spec.disks)
+        return (
+            f"VM {source.name} has the volumes {names}, and its root disk alone can be copied: "
+            "detach them first"
+        )
+    return ""
+
+
+def why_saved(vm: VmRecord) -> str:
+    """Return a reason if the VM's disk is incomplete without its saved memory, or else ''."""
+    if vm.report.saved is not True:
+        return ""
+    return (
+        f"VM {vm.name} was saved with its memory, which has what its disk still lacks: start it, "
+        "and stop it for a whole disk"
+    )
+
+
+def why_not_copied(source: VmRecord) -> str:
+    """Like `why_not_cloned`, for a plain copy of the disk file."""
+    return why_not_cloned(source) or why_not_plain(source)
+
+
+def why_not_plain(source: VmRecord) -> str:
+    """Return a reason if the VM's disk file also contains snapshots, or else ''."""
+    if not source.kept_snapshots:
+        return ""
+    names = ", ".join(snapshot.name for snapshot in source.kept_snapshots)
+    return (
+        f"VM {source.name} has the snapshots {names}, which lie in its disk and would be "
+        "copied with it: delete them first"
+    )
+
+
+def copies_of(state: ClusterState, source: VmRecord, *, plain: bool = False) -> list[str]:
+    """Return the names of the clones that are still copying the disk of `source`.
+
+    Failed clones are excluded, so that they do not keep the source off forever.
+
+    :param plain: include only clones that require the source's guest to be off.
+    """
+    made_from = [state.vms[uuid] for uuid, other in state.clones.items() if other == source.uuid]
+    made_from = [vm for vm in made_from if not plain or vm.cloning is UNSET]
+    return sorted(
+        vm.name for vm in made_from if vm.report.state is VmState.CREATING and not vm.deleting
+    )
+
+
+def why_left_alone(state: ClusterState, source: VmRecord, *, plain: bool = False) -> str:
+    """Return why a clone blocks growing or removing the VM (with `plain`: starting it), or ''."""
+    names = copies_of(state, source, plain=plain)
+    if not names:
+        return ""
+    return (
+        f"the disk of VM {source.name} is being copied for {', '.join(names[:5])}: wait until "
+        "that is done, or delete the clone"
+    )
+
+
+def why_unchanged(state: ClusterState, vm: VmRecord, body: c.ChangeVm) -> str:
+    """Return why a change must wait for a clone's copy, from or to this VM, or '' if it need
+    not.
+    """
+    if body.spec.disks != vm.spec.disks and vm.cloning is not UNSET and vm.cloning.volumes:
+        return f"the volumes of VM {vm.name} are not copied yet: wait until they are, or delete it"
+    if body.disk_bytes or (body.spec.disks != vm.spec.disks and is_read(state, vm)):
+        return why_left_alone(state, vm)
+    return why_left_alone(state, vm, plain=True) if body.power is Power.RUNNING else ""
+
+
+def is_read(state: ClusterState, source: VmRecord) -> bool:
+    """Return whether a clone with `cloning` needs the VM's volumes and snapshots unchanged."""
+    return copies_of(state, source) != copies_of(state, source, plain=True)
+
+
+def check_not_read(state: ClusterState, source: VmRecord) -> None:
+    """Check that no clone is reading the VM's volumes and snapshots.
+
+    :raises Refused: FAILED_PRECONDITION while `is_read` is true.
+    """
+    if is_read(state, source):
+        check_not_copied(state, source)
+
+
+def awaits_copy(state: ClusterState, volume: str) -> bool:
+    """Return whether a clone will copy the volume's file, so it must not be created empty."""
+    clones = (state.vms[uuid].cloning for uuid in state.clones)
+    return any(cloning is not UNSET and volume in cloning.volumes for cloning in clones)
+
+
+def check_source(state: ClusterState, clone: VmRecord) -> None:
+    """Validate the source of a new VM that is a clone.
+
+    :raises Refused: CONFLICT if the source was deleted or changed meanwhile, and
+        FAILED_PRECONDITION if the source is on another node.
+    """
+    if clone.clone_of is UNSET:
+        return
+    source = state.vms.get(clone.clone_of)
+    if source is None:
+        raise Refused(Code.CONFLICT, "the VM to clone was deleted meanwhile", field="clone_of")
+    how = clone.cloning
+    if reason := why_not_copied(source) if how is UNSET else why_not_as(state, source, how):
+        raise Refused(Code.CONFLICT, reason, field="clone_of")
+    if source.node != clone.node:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"the disk of VM {source.name} lies on {source.node}, not {clone.node}",
+            field="clone_of",
+        )
+
+
+def check_not_copied(state: ClusterState, vm: VmRecord) -> None:
+    """Check that no clone is copying the VM's disk.
+
+    :raises Refused: FAILED_PRECONDITION during such a copy.
+    """
+    if reason := why_left_alone(state, vm):
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
+
+
+def made(state: ClusterState, command: c.Command, body: c.CloneMade) -> tuple[ClusterState, str]:
+    """Record that a clone has its disks, which lifts the limits on its source."""
+    vm = permits.known(state, body.uuid)
+    state = with_copies(state, vm, deleting=False)
+    return vm_table.put(state, replace(vm, clone_of=UNSET, cloning=UNSET)), vm.uuid
+
+
+def with_copies(state: ClusterState, clone: VmRecord, *, deleting: bool) -> ClusterState:
+    """Return the state in which the clone's volumes are reconciled again, or deleted.
+
+    Deleting them ensures that an unfinished clone leaves no empty volumes behind.
+    """
+    volumes = state.volumes
+    for name in () if clone.cloning is UNSET else clone.cloning.volumes:
+        old = volumes[name]
+        volumes = volumes.insert(name, replace(old, deleting=deleting, revision=old.revision + 1))
+    return state if volumes is state.volumes else replace(state, volumes=volumes)

@@ -1,0 +1,54 @@
+"""The rule for reports of damaged disks, and queries for the recorded damage."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.disk_damage import DiskDamageRecord, ReportDiskDamage
+from blixard.model.errors import Code
+from blixard.model.record import VmRecord
+from blixard.state.cluster import ClusterState
+from blixard.state.outcome import Refused
+from blixard.state.tables import vms as vm_table
+from blixard.state.vm import permits
+
+
+def report(
+    state: ClusterState, command: c.Command, body: ReportDiskDamage
+) -> tuple[ClusterState, str]:
+    """Record the damage that the VM's node found, if the node still has the run permit."""
+    vm = permits.known(state, body.uuid)
+    if body.epoch != vm.permit_epoch:
+        raise Refused(Code.CONFLICT, f"VM {vm.name} has another permit by now")
+    return vm_table.put(state, replace(vm, disk_damage=body.disks or UNSET)), vm.uuid
+
+
+def details(before: ClusterState, command: c.Command, body: ReportDiskDamage) -> tuple[str, ...]:
+    """Return the audit fields: the damaged disks."""
+    names = (f"volume/{disk.volume}" if disk.volume else "root" for disk in body.disks)
+    return (f"damaged={','.join(names) or 'none'}",)
+
+
+def known_damage(vm: VmRecord) -> tuple[DiskDamageRecord, ...]:
+    """Return the recorded damage to the disks that the VM has now.
+
+    A detached volume no longer counts, and neither do the disks that a failover is replacing.
+    """
+    if vm.disk_damage is UNSET or vm.recovering:
+        return ()
+    attached = {"", *(disk.volume for disk in vm.spec.disks)}
+    return tuple(damage for damage in vm.disk_damage if damage.volume in attached)
+
+
+def described(disks: Iterable[DiskDamageRecord]) -> str:
+    """Return a description of the damage, or '' if there is none."""
+    return "; ".join(f"{damage.disk} {damage.problem}" for damage in disks)
+
+
+def of_volume(vm: VmRecord, volume: str) -> str:
+    """Return a description of the damage to one volume of a VM, or '' if there is none."""
+    return described(damage for damage in known_damage(vm) if damage.volume == volume)

@@ -1,0 +1,269 @@
+"""Rules for creating, changing and deleting VMs, and for the reports of their nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.record import VmRecord
+from blixard.model.secret import Sealed
+from blixard.model.taken import taken
+from blixard.model.vm import Power, PowerAction, VmSpec, may_follow
+from blixard.model.vm_fields import BY_NAME, Change, Field, change_of, differing, redefines
+from blixard.state.cluster import ClusterState
+from blixard.state.images import records as images
+from blixard.state.indexes import macs
+from blixard.state.outcome import Refused
+from blixard.state.placement import affinity, platforms
+from blixard.state.tables import vms as vm_table
+from blixard.state.vm import addresses, clones, forwards, permits, tenant_transfer
+from blixard.state.vm.snapshots import why_not_other_disks
+from blixard.state.vm.volumes import tie
+
+Step = tuple[ClusterState, str]
+
+
+def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> Step:
+    """Create a VM. Its name and UUID must be free, its image must exist, and it must fit its
+    node.
+    """
+    vm = body.vm
+    if (other := state.vm(vm.name)) is not None:
+        being = "is being deleted" if other.deleting else "exists"
+        raise Refused(Code.ALREADY_EXISTS, f"VM {vm.name} {being} already", field="spec.name")
+    if vm.uuid in state.vms:
+        raise Refused(Code.CONFLICT, f"UUID {vm.uuid} is taken")
+    if state.image_by_content(vm.image_sha256) is None:
+        raise Refused(Code.CONFLICT, f"image {vm.image} was deleted meanwhile", field="spec.image")
+    if command.level >= c.IMAGE_NAMES_LEVEL:
+        images.check_named(state, None, vm)
+    _fits(state, vm.node, vm.spec)
+    if vm.clone_of is UNSET:  # A clone must be on its source's node.
+        affinity.check(state, command, vm, vm.node)
+    clones.check_source(state, vm)
+    if vm.report.power_generation or vm.deleting:
+        raise Refused(Code.INVALID_ARGUMENT, "a new VM has no history")
+    if command.level >= macs.UNIQUE_LEVEL:
+        macs.check(state.macs, vm.uuid, (), vm.spec.nics)
+    forwards.check(state, (), vm.spec.nics)
+    state = platforms.for_new_vm(state, command, body.platform, vm.platform)
+    if command.level >= c.ADDRESSES_LEVEL:
+        addresses.check(state, vm, ())
+    state, vm = tie(state, None, vm, body.volumes)
+    return vm_table.put(state, vm), vm.uuid
+
+
+def _fits(state: ClusterState, node_name: str, spec: VmSpec) -> None:
+    node = state.nodes.get(node_name)
+    if node is None:
+        raise Refused(Code.CONFLICT, f"node {node_name} is not a member")
+    if spec.most_memory_mib > node.memory_mib:
+        raise Refused(
+            Code.RESOURCE_EXHAUSTED,
+            f"{spec.most_memory_mib} MiB do not fit: node {node.name} has {node.memory_mib} MiB",
+            field="spec.max_memory_mib" if spec.max_memory_mib else "spec.memory_mib",
+        )
+
+
+def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> Step:
+    """Change a VM's spec or power state, if the VM has not changed since the proposer's
+    decision.
+    """
+    vm = _living(state, body.uuid)
+    if vm.revision != body.expect_revision:
+        raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
+    fields = differing(vm.spec, body.spec)
+    for field in fields:
+        if _fixed(field, vm, command, body):
+            raise Refused(
+                Code.FAILED_PRECONDITION,
+                f"cannot change on an existing VM: delete {vm.name} and create it again",
+                field=f"spec.{field.name}",
+            )
+    _fits(state, vm.node, body.spec)
+    if body.disk_bytes and body.disk_bytes < vm.disk_bytes:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"{body.disk_bytes} bytes are fewer than the disk of {vm.name} has: it only grows",
+            field="spec.disk_mib",
+        )
+    other_nics = body.spec.nics != vm.spec.nics
+    if other_nics and command.level >= macs.UNIQUE_LEVEL:
+        macs.check(state.macs, vm.uuid, vm.spec.nics, body.spec.nics)
+    if other_nics and command.level >= c.ADDRESSES_LEVEL:
+        addresses.check(state, replace(vm, spec=body.spec), vm.spec.nics)
+    if other_nics:
+        forwards.check(state, vm.spec.nics, body.spec.nics)
+    if reason := why_not_other_disks(vm, body.spec):
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="spec.disks")
+    if reason := clones.why_unchanged(state, vm, body):
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
+    changed = replace(
+        vm,
+        spec=body.spec,
+        revision=vm.revision + 1,
+        disk_bytes=body.disk_bytes or vm.disk_bytes,
+        cdrom_sha256=_disc(vm, body),
+        drivers_sha256=body.drivers_after(vm),
+    )
+    other_disc = (body.spec.cdrom, body.spec.drivers) != (vm.spec.cdrom, vm.spec.drivers)
+    if other_disc and command.level >= c.IMAGE_NAMES_LEVEL:
+        images.check_named(state, vm, changed)
+    if body.user_data is not UNSET:
+        changed = replace(changed, sealed_user_data=_new_user_data(vm, command, body.user_data))
+        fields.append(BY_NAME["user_data"])
+    changed = _redefined(vm, changed, fields)
+    if body.platform is not UNSET:
+        changed = _on_platform(state, vm, changed, body.platform)
+    if body.disk_bytes or changed.config_revision != vm.config_revision:
+        permits.check_idle(state, vm)  # A migration's target was prepared for the old spec.
+    if command.level >= c.TAKEN_LEVEL and not vm.settled and vm.power is not Power.STOPPED:
+        # The node may be starting the guest with the old spec and not have reported it yet. Assume
+        # the old size until the next report.
+        has = taken(vm)
+        if has != taken(changed):
+            presumed = replace(vm.report, vcpus=has.vcpus, memory_mib=has.memory_mib)
+            changed = replace(changed, report=presumed)
+    state, changed = tie(state, vm, changed, body.volumes)
+    if body.power is not None:
+        changed = replace(
+            changed,
+            power=body.power,
+            power_generation=vm.power_generation + _orders(body),
+            stop_force=body.stop_force,
+            stop_timeout_seconds=body.stop_timeout_seconds,
+            action=UNSET if body.action is None else body.action,
+        )
+    if body.home is not UNSET:
+        if body.home and body.home not in state.nodes:
+            raise Refused(Code.CONFLICT, f"node {body.home} is not a member", field="on_node")
+        changed = replace(changed, home=body.home or UNSET)
+    if body.tenant is not UNSET and body.tenant != vm.owner:
+        state, changed = tenant_transfer.moved(state, changed, body.tenant)
+    if body.new_name:
+        changed = _renamed(state, changed, body.new_name)
+    return vm_table.put(state, changed), vm.uuid
+
+
+def _new_user_data(vm: VmRecord, command: c.Command, given: Sealed | None) -> Sealed | UnsetType:
+    if command.level < c.USER_DATA_LEVEL:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"cannot change on an existing VM: delete {vm.name} and create it again",
+            field="spec.user_data",
+        )
+    return UNSET if given is None else given
+
+
+def _disc(vm: VmRecord, body: c.ChangeVm) -> str | UnsetType:
+    """Return the SHA-256 of the CD-ROM image. An unchanged image name keeps its content."""
+    return vm.cdrom_sha256 if body.spec.cdrom == vm.spec.cdrom else body.cdrom_sha256 or UNSET
+
+
+def _renamed(state: ClusterState, vm: VmRecord, name: str) -> VmRecord:
+    """Return the VM under a new, unused name. Nothing changes in the guest, including its host
+    name.
+    """
+    if (other := state.vm(name)) is not None:
+        being = "is being deleted" if other.deleting else "exists"
+        raise Refused(Code.ALREADY_EXISTS, f"VM {name} {being} already", field="new_name")
+    return replace(vm, name=name, spec=replace(vm.spec, name=name))
+
+
+def _fixed(field: Field, vm: VmRecord, command: c.Command, body: c.ChangeVm) -> bool:
+    """Return whether the command may not change the field. `disk_mib` requires `disk_bytes`."""
+    if field.changes_from_level > command.level or (
+        field.name == "disk_mib" and not body.disk_bytes
+    ):
+        return True
+    return change_of(field, vm.spec, body.spec) is Change.NEVER
+
+
+def _redefined(old: VmRecord, new: VmRecord, fields: Sequence[Field]) -> VmRecord:
+    """Return `new` with its revisions updated for the spec `fields` that changed."""
+    if not any(redefines(field, old.spec, new.spec) for field in fields):
+        return new
+    reboot = any(change_of(field, old.spec, new.spec) is Change.REBOOT for field in fields)
+    return replace(
+        new,
+        config_revision=old.config_revision + 1,
+        reboot_revision=UNSET if reboot else old.needs_boot_of,
+    )
+
+
+def _on_platform(state: ClusterState, old: VmRecord, new: VmRecord, number: int) -> VmRecord:
+    """Return `new` with CPU baseline `number` (0 for none), which applies at the next start."""
+    platform = number or UNSET
+    platforms.check(state, platform)
+    if platform == old.platform:
+        return new
+    revision = old.config_revision + 1
+    return replace(new, platform=platform, config_revision=revision, reboot_revision=UNSET)
+
+
+def _orders(body: c.ChangeVm) -> int:
+    """Return how many power generations the change takes. A restart takes two: off, then on."""
+    return 2 if body.action is PowerAction.RESTART else 1
+
+
+def delete(state: ClusterState, command: c.Command, body: c.DeleteVm) -> Step:
+    """Mark a VM for deletion. Repeating the command only changes how the guest is stopped."""
+    vm = permits.known(state, body.uuid)
+    if body.expect_revision not in {0, vm.revision}:
+        raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
+    clones.check_not_copied(state, vm)
+    changed = replace(
+        vm,
+        deleting=True,
+        stop_force=body.stop_force,
+        stop_timeout_seconds=body.stop_timeout_seconds,
+        revision=vm.revision + 1,
+    )
+    return vm_table.put(state, changed), vm.uuid
+
+
+def remove(state: ClusterState, command: c.Command, body: c.RemoveVm) -> Step:
+    """Remove the record of a VM that its node has deleted."""
+    vm = permits.known(state, body.uuid)
+    if not vm.deleting:
+        raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} is not being deleted")
+    return vm_table.remove(clones.with_copies(state, vm, deleting=True), vm), vm.uuid
+
+
+def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> Step:
+    """Record the observed state that the VM's node reports, if the transition is legal."""
+    vm = permits.known(state, body.uuid)
+    if not may_follow(vm.report.state, body.report.state):
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"VM {vm.name} cannot go from {vm.report.state} to {body.report.state}",
+        )
+    if body.report.power_generation > vm.power_generation:
+        raise Refused(Code.INVALID_ARGUMENT, "reports a power order that was never given")
+    return vm_table.put(state, replace(vm, report=body.report)), vm.uuid
+
+
+def seal(state: ClusterState, command: c.Command, body: c.SealVm) -> Step:
+    """Replace plaintext user-data with its sealed form. The guest sees no difference."""
+    vm = permits.known(state, body.uuid)
+    if not vm.spec.user_data:
+        raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} holds no secret in the clear")
+    sealed = replace(vm, spec=replace(vm.spec, user_data=""), sealed_user_data=body.user_data)
+    return vm_table.put(state, sealed), vm.uuid
+
+
+def note_guest_access(state: ClusterState, command: c.Command, body: c.NoteGuestAccess) -> Step:
+    """Check that the VM exists and change nothing. The command only produces an audit record."""
+    vm = _living(state, body.uuid)
+    return state, vm.uuid
+
+
+def _living(state: ClusterState, uuid: str) -> VmRecord:
+    vm = permits.known(state, uuid)
+    if vm.deleting:
+        raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} is being deleted")
+    return vm

@@ -1,0 +1,183 @@
+"""Rules for creating, deleting and reverting to VM snapshots."""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.record import VmRecord
+from blixard.model.snapshot import SNAPSHOTS_MAX, RevertOrder, SnapshotRecord
+from blixard.model.taken import taken
+from blixard.model.vm import PowerAction, SnapshotState, VmSpec
+from blixard.state.cluster import ClusterState
+from blixard.state.outcome import Refused
+from blixard.state.tables import vms as vm_table
+from blixard.state.vm import permits
+from blixard.state.vm.clones import check_not_copied, check_not_read, why_saved
+
+Step = tuple[ClusterState, str]
+
+REVERT_ORDERS = 2
+"""A revert takes two power generations: one to note it on the domain, one to perform it."""
+
+
+def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) -> Step:
+    """Request a snapshot, if its name is free and the VM is below the snapshot limit.
+
+    Refused while the guest may still hold a detached volume, because a revert would attach that
+    volume again. See `why_not_other_disks`.
+    """
+    vm = _as_decided(state, body.uuid, body.expect_revision)
+    old = find(vm, body.name)
+    if old is not None and old.state is not SnapshotState.FAILED:
+        raise Refused(
+            Code.ALREADY_EXISTS,
+            f"VM {vm.name} has a snapshot {body.name} already",
+            field="snapshot",
+        )
+    check_not_copied(state, vm)
+    if reason := why_saved(vm):
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
+    if vm.spec.tpm:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"VM {vm.name} has a TPM, whose keys a snapshot would not hold: export the VM instead",
+            field="name",
+        )
+    if vm.detaching is not UNSET:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"the guest of VM {vm.name} has not let go of {', '.join(vm.detaching)} yet, which the "
+            "snapshot would hold: wait until it has",
+            field="name",
+        )
+    others = tuple(snapshot for snapshot in vm.kept_snapshots if snapshot.name != body.name)
+    if len(others) >= SNAPSHOTS_MAX:
+        raise Refused(
+            Code.RESOURCE_EXHAUSTED,
+            f"VM {vm.name} has {len(others)} snapshots, as many as it may: delete one first",
+            field="snapshot",
+        )
+    new = SnapshotRecord(
+        name=body.name,
+        description=body.description,
+        after=vm.power_generation,
+        created_at_ms=state.clock_ms,
+    )
+    if command.level >= c.IMAGE_NAMES_LEVEL and vm.cdrom_sha256 is not UNSET:
+        new = replace(new, disc=vm.spec.cdrom, disc_sha256=vm.cdrom_sha256)
+    if vm.drivers_sha256 is not UNSET:
+        new = replace(new, drivers=(vm.spec.drivers, vm.drivers_sha256))
+    return _put(state, replace(vm, snapshots=(*others, new), revision=vm.revision + 1))
+
+
+def delete(state: ClusterState, command: c.Command, body: c.DeleteVmSnapshot) -> Step:
+    """Request a snapshot's deletion, unless the VM is being reverted to that snapshot."""
+    vm = _as_decided(state, body.uuid, body.expect_revision)
+    old = _known(vm, body.name)
+    if vm.reverting_to is not None and vm.reverting_to.snapshot == body.name:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"VM {vm.name} is being reverted to {body.name}",
+            field="snapshot",
+        )
+    check_not_read(state, vm)
+    new = replace(old, state=SnapshotState.DELETING, code=None, message="")
+    return _put(state, replace(_with(vm, new), revision=vm.revision + 1))
+
+
+def revert(state: ClusterState, command: c.Command, body: c.RevertVm) -> Step:
+    """Request a revert to a snapshot that is ready."""
+    vm = _as_decided(state, body.uuid, body.expect_revision)
+    if vm.reverting_to is not None:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"VM {vm.name} is being reverted to {vm.reverting_to.snapshot}",
+            field="snapshot",
+        )
+    check_not_copied(state, vm)
+    old = _known(vm, body.snapshot)
+    if old.state is not SnapshotState.READY:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"snapshot {old.name} is {old.state}, not ready",
+            field="snapshot",
+        )
+    ordered = replace(
+        _with(vm, replace(old, code=None, message="")),
+        power=body.power,
+        power_generation=vm.power_generation + REVERT_ORDERS,
+        stop_force=False,
+        stop_timeout_seconds=0,
+        action=PowerAction.REVERT,
+        revert=RevertOrder(snapshot=old.name, memory=old.memory, boot_revision=old.boot_revision),
+        revision=vm.revision + 1,
+    )
+    return _put(state, ordered)
+
+
+def report(state: ClusterState, command: c.Command, body: c.ReportVmSnapshot) -> Step:
+    """Record the node's result, unless a caller has changed the snapshot's state meanwhile."""
+    vm = permits.known(state, body.uuid)
+    old = _known(vm, body.snapshot.name)
+    if old.state is not body.seen:
+        raise Refused(Code.CONFLICT, f"snapshot {old.name} is {old.state}, not {body.seen}")
+    if not body.gone:
+        new = body.snapshot
+        if command.level >= c.TAKEN_LEVEL and new.memory and old.state is SnapshotState.CREATING:
+            has = taken(vm)
+            new = replace(new, vcpus=has.vcpus, memory_mib=has.memory_mib)
+        return _put(state, _with(vm, new))
+    left = tuple(snapshot for snapshot in vm.kept_snapshots if snapshot.name != old.name)
+    return _put(state, replace(vm, snapshots=left or UNSET))
+
+
+def why_not_other_disks(vm: VmRecord, spec: VmSpec) -> str:
+    """Return why the VM's volumes may not change to those of `spec`, or '' if they may.
+
+    Snapshots include the attached volumes. A revert would take back a volume that may belong to
+    another VM by then.
+    """
+    if not vm.kept_snapshots or _disks(vm.spec) == _disks(spec):
+        return ""
+    names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
+    return f"VM {vm.name} has the snapshots {names}, which hold its volumes: delete them first"
+
+
+def _disks(spec: VmSpec) -> set[tuple[str, bool]]:
+    return {(disk.volume, disk.read_only) for disk in spec.disks}
+
+
+def find(vm: VmRecord, name: str) -> SnapshotRecord | None:
+    """Return the VM's snapshot with that name, if any."""
+    return next((snapshot for snapshot in vm.kept_snapshots if snapshot.name == name), None)
+
+
+def _known(vm: VmRecord, name: str) -> SnapshotRecord:
+    found = find(vm, name)
+    if found is None:
+        raise Refused(Code.NOT_FOUND, f"VM {vm.name} has no snapshot {name}", field="snapshot")
+    return found
+
+
+def _as_decided(state: ClusterState, uuid: str, revision: int) -> VmRecord:
+    vm = permits.known(state, uuid)
+    if vm.deleting:
+        raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} is being deleted", field="name")
+    if vm.revision != revision:
+        raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
+    permits.check_idle(state, vm)
+    return vm
+
+
+def _with(vm: VmRecord, snapshot: SnapshotRecord) -> VmRecord:
+    changed = tuple(
+        snapshot if other.name == snapshot.name else other for other in vm.kept_snapshots
+    )
+    return replace(vm, snapshots=changed)
+
+
+def _put(state: ClusterState, vm: VmRecord) -> Step:
+    return vm_table.put(state, vm), vm.uuid

@@ -1,0 +1,76 @@
+"""Transfers a VM to another tenant.
+
+The VM's volumes are transferred with it. So are the old tenant's images that no other VM needs,
+because the new tenant could not see them otherwise. Images that other VMs need stay.
+"""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model.errors import Code
+from blixard.model.record import ImageRecord, VmRecord
+from blixard.model.tenant import SHARED, stored
+from blixard.state.cluster import ClusterState
+from blixard.state.outcome import Refused
+from blixard.state.vm.permits import why_busy
+
+
+def images_with(state: ClusterState, vm: VmRecord) -> tuple[ImageRecord, ...]:
+    """Return the images that are transferred with the VM, sorted by name."""
+    own = [image for image in _images(state, vm) if image.owner == vm.owner != SHARED]
+    others = (
+        (candidate for candidate in state.vms.values() if candidate.uuid != vm.uuid) if own else ()
+    )
+    needed = {name for other in others for name, _ in other.images}
+    return tuple(image for image in own if image.key not in needed)
+
+
+def images_left(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[ImageRecord, ...]:
+    """Return the VM's images that the new tenant will not be able to see, sorted by name."""
+    going = {image.key for image in images_with(state, vm)}
+    return tuple(
+        image
+        for image in _images(state, vm)
+        if image.key not in going and image.owner not in {SHARED, tenant}
+    )
+
+
+def why_not(state: ClusterState, vm: VmRecord) -> str:
+    """Return why the VM, given as its updated record, cannot be transferred, or '' if it can."""
+    if reason := why_busy(state, vm):
+        return reason
+    if vm.detaching is UNSET:
+        return ""
+    volumes = ", ".join(vm.detaching)
+    return (
+        f"the guest of VM {vm.name} may still have the volume {volumes}, which stays with tenant "
+        f"{vm.owner}: detach it first, and move the VM once it is let go"
+    )
+
+
+def moved(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[ClusterState, VmRecord]:
+    """Transfer the VM's volumes and images to `tenant`, and return the state and the VM's record.
+
+    The caller must store the returned record.
+
+    :raises Refused: FAILED_PRECONDITION, see `why_not`.
+    """
+    if reason := why_not(state, vm):
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="new_tenant")
+    owner, volumes, images = stored(tenant), state.volumes, state.images
+    for disk in vm.spec.disks:
+        volume = volumes[disk.volume]
+        volumes = volumes.insert(
+            volume.name, replace(volume, tenant=owner, revision=volume.revision + 1)
+        )
+    for image in images_with(state, vm):
+        images = images.insert(image.key, replace(image, tenant=owner))
+    return replace(state, volumes=volumes, images=images), replace(vm, tenant=owner)
+
+
+def _images(state: ClusterState, vm: VmRecord) -> list[ImageRecord]:
+    needed = dict(vm.images)
+    found = (state.images.get(name) for name in sorted(needed))
+    return [image for image in found if image is not None and image.sha256 == needed[image.key]]

@@ -1,0 +1,194 @@
+"""Rules for volumes, and for attaching volumes and CD-ROM images to VMs."""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model import command as c
+from blixard.model.errors import Code
+from blixard.model.record import VmRecord
+from blixard.model.volume import VolumeRecord, VolumeReport
+from blixard.state.cluster import ClusterState
+from blixard.state.outcome import Refused
+from blixard.state.tables import vms as vm_table
+from blixard.state.vm import clones, permits
+
+Step = tuple[ClusterState, str]
+
+
+def create(state: ClusterState, command: c.Command, body: c.CreateVolume) -> Step:
+    """Create a volume. Its name must be free and its node must exist."""
+    return _added(state, body.volume, "name"), body.volume.name
+
+
+def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> Step:
+    """Grow a volume, if the volume has not changed since the proposer's decision."""
+    volume = _known(state, body.name)
+    if volume.revision != body.expect_revision:
+        raise Refused(Code.CONFLICT, f"volume {volume.name} changed meanwhile")
+    if volume.deleting:
+        raise Refused(Code.FAILED_PRECONDITION, f"volume {volume.name} is being deleted")
+    if body.size_mib < volume.size_mib:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"{body.size_mib} MiB are fewer than volume {volume.name} has: it only grows",
+            field="size_mib",
+        )
+    return _grown(state, volume, body.size_mib), volume.name
+
+
+def delete(state: ClusterState, command: c.Command, body: c.DeleteVolume) -> Step:
+    """Mark a volume for deletion, unless a VM holds the volume."""
+    volume = _known(state, body.name)
+    if volume.revision != body.expect_revision:
+        raise Refused(Code.CONFLICT, f"volume {volume.name} changed meanwhile")
+    if (vm := state.volume_holder(volume.name)) is not None:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"volume {volume.name} is attached to VM {vm.name}: detach it first"
+            if any(disk.volume == volume.name for disk in vm.spec.disks)
+            else f"the guest of VM {vm.name} has not let go of volume {volume.name} yet",
+            field="name",
+        )
+    gone = replace(volume, deleting=True, revision=volume.revision + 1)
+    return _put(state, gone), volume.name
+
+
+def its_node(
+    state: ClusterState, command: c.Command, body: c.RemoveVolume | c.ReportVolume
+) -> None:
+    """Check the proposer.
+
+    :raises Refused: PERMISSION_DENIED if the volume belongs to another node.
+    """
+    volume = _same(state, body)
+    if volume.node != command.proposer:
+        raise Refused(Code.PERMISSION_DENIED, f"volume {volume.name} belongs to {volume.node}")
+
+
+def remove(state: ClusterState, command: c.Command, body: c.RemoveVolume) -> Step:
+    """Remove the record of a volume whose file its node has deleted."""
+    volume = _same(state, body)
+    if not volume.deleting:
+        raise Refused(Code.FAILED_PRECONDITION, f"volume {volume.name} is not being deleted")
+    return replace(state, volumes=state.volumes.remove(volume.name)), volume.name
+
+
+def report(state: ClusterState, command: c.Command, body: c.ReportVolume) -> Step:
+    """Record the observed state that the volume's node reports."""
+    volume = _same(state, body)
+    return _put(state, replace(volume, report=body.report)), volume.name
+
+
+def release(state: ClusterState, command: c.Command, body: c.ReleaseVolumes) -> Step:
+    """Record that the guest has released all volumes that were removed from the VM's spec."""
+    vm = permits.known(state, body.uuid)
+    if vm.config_revision != body.config_revision:
+        raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
+    return vm_table.put(state, replace(vm, detaching=UNSET)), vm.uuid
+
+
+def tie(
+    state: ClusterState, old: VmRecord | None, new: VmRecord, fresh: tuple[VolumeRecord, ...]
+) -> tuple[ClusterState, VmRecord]:
+    """Create, grow and attach the volumes of a new or changed VM. Return the state and the VM.
+
+    Any change that the proposer did not see is a conflict, and the proposer decides again.
+    """
+    if new.cdrom_sha256 is not UNSET and state.image_by_content(new.cdrom_sha256) is None:
+        raise Refused(
+            Code.CONFLICT, f"image {new.spec.cdrom} was deleted meanwhile", field="spec.cdrom"
+        )
+    if not new.spec.disks and (old is None or not old.spec.disks):
+        return state, new
+    for volume in fresh:
+        state = _added(state, replace(volume, tenant=new.tenant), "spec.disks")
+    holders = state.volume_holders()  # Called only once, because it scans all VMs.
+    for disk in new.spec.disks:
+        volume = _attachable(state, disk.volume, new, holders.get(disk.volume))
+        if disk.size_mib < volume.size_mib:
+            raise Refused(Code.CONFLICT, f"volume {volume.name} grew meanwhile")
+        if disk.size_mib > volume.size_mib:
+            state = _put(state, _larger(volume, disk.size_mib))
+    return state, _with_detaching(old, new)
+
+
+def _attachable(
+    state: ClusterState, name: str, vm: VmRecord, holder: VmRecord | None
+) -> VolumeRecord:
+    volume = state.volumes.get(name)
+    if volume is None or volume.deleting or volume.node != vm.node:
+        raise Refused(Code.CONFLICT, f"volume {name} changed meanwhile", field="spec.disks")
+    if volume.tenant != vm.tenant:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"volume {name} belongs to tenant {volume.owner}, and VM {vm.name} to {vm.owner}",
+            field="spec.disks",
+        )
+    if holder is not None and holder.uuid != vm.uuid:
+        raise Refused(
+            Code.CONFLICT, f"VM {holder.name} has volume {name} meanwhile", field="spec.disks"
+        )
+    return volume
+
+
+def _with_detaching(old: VmRecord | None, new: VmRecord) -> VmRecord:
+    if old is None:
+        return new
+    before = {disk.volume for disk in old.spec.disks}
+    before |= set(() if old.detaching is UNSET else old.detaching)
+    leaving = tuple(sorted(before - {disk.volume for disk in new.spec.disks}))
+    return replace(new, detaching=leaving or UNSET)
+
+
+def _grown(state: ClusterState, volume: VolumeRecord, size_mib: int) -> ClusterState:
+    """Return the state with the volume grown, also in the spec of the VM that holds the volume."""
+    vm = state.volume_holder(volume.name)
+    if vm is not None:
+        permits.check_idle(state, vm)
+        clones.check_not_read(state, vm)
+    state = _put(state, _larger(volume, size_mib))
+    if vm is None:
+        return state
+    disks = tuple(
+        replace(disk, size_mib=size_mib) if disk.volume == volume.name else disk
+        for disk in vm.spec.disks
+    )
+    grown = replace(vm, spec=replace(vm.spec, disks=disks), revision=vm.revision + 1)
+    return vm_table.put(state, grown)
+
+
+def _larger(volume: VolumeRecord, size_mib: int) -> VolumeRecord:
+    return replace(volume, size_mib=size_mib, revision=volume.revision + 1)
+
+
+def _added(state: ClusterState, volume: VolumeRecord, field: str) -> ClusterState:
+    if (other := state.volumes.get(volume.name)) is not None:
+        being = "is being deleted" if other.deleting else "exists already"
+        raise Refused(Code.ALREADY_EXISTS, f"volume {volume.name} {being}", field=field)
+    if volume.node not in state.nodes:
+        raise Refused(Code.CONFLICT, f"node {volume.node} is not a member")
+    if volume.deleting or volume.report != VolumeReport():
+        raise Refused(Code.INVALID_ARGUMENT, "a new volume has no history")
+    return _put(state, replace(volume, created_at_ms=state.clock_ms))
+
+
+def _put(state: ClusterState, volume: VolumeRecord) -> ClusterState:
+    return replace(state, volumes=state.volumes.insert(volume.name, volume))
+
+
+def _known(state: ClusterState, name: str) -> VolumeRecord:
+    volume = state.volumes.get(name)
+    if volume is None:
+        raise Refused(Code.NOT_FOUND, f"there is no volume {name}", field="name")
+    return volume
+
+
+def _same(state: ClusterState, body: c.RemoveVolume | c.ReportVolume) -> VolumeRecord:
+    """Return the volume that the command refers to, not a later volume with the same name."""
+    volume = _known(state, body.name)
+    if volume.uuid != body.uuid:
+        message = f"volume {body.name} with UUID {body.uuid} is gone"
+        raise Refused(Code.NOT_FOUND, message, field="uuid")
+    return volume

@@ -1,0 +1,20 @@
+"""The daemon believes a sidecar no more than it has to."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import socket
+
+from blixard.dataplane.sidecar.process import Sidecar
+from blixard.images.mover.process import MOVER
+
+
+async def test_a_sidecar_that_makes_no_sense_is_killed() -> None:
+    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    ours.setblocking(False)
+    process = Sidecar(MOVER, ours, await asyncio.create_subprocess_exec("sleep", "60"))
+    with theirs:
+        theirs.send(b"nonsense")
+        assert await process.hear() is None
+    assert await process.ended() == -signal.SIGKILL

@@ -1,0 +1,98 @@
+"""Fixtures for hosts with a backend."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator
+from pathlib import Path
+
+import pytest
+
+from blixard.model.errors import BlixardError
+from tests.faults.host import LibvirtHost as Namespaces
+from tests.faults.host import libvirt_host as namespaces
+from tests.faults.place import Unable
+from tests.hypervisor.hosts import (
+    LIBVIRT_URI,
+    FakeHost,
+    Host,
+    LibvirtHost,
+    Watcher,
+    guest_directory,
+    remove_guest_directory,
+)
+
+SHORT_CPU_PROBE = (
+    '<qemu:capabilities xmlns:qemu="http://libvirt.org/schemas/domain/qemu/1.0">'
+    '<qemu:del capability="cpu-unavailable-features"/></qemu:capabilities></domain>'
+)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _short_cpu_probe(pytestconfig: pytest.Config) -> Iterator[None]:
+    """At each start libvirt asks QEMU for some 400 flags of its CPU, one by one: two thirds of what
+    a boot sector's start costs. Without this capability it asks for all at once, as with an older
+    QEMU. scripts/test --contract and --long, and the tests with a daemon, go the long way.
+    """
+    with pytest.MonkeyPatch.context() as patch:
+        if pytestconfig.getoption("--short-cpu-probe"):
+            connect = pytest.importorskip("libvirt").virConnect
+            define = connect.defineXMLFlags
+
+            def shortened(self: object, xml: str, flags: int) -> object:
+                if "cpu-unavailable-features" not in xml:
+                    xml = xml.replace("</domain>", SHORT_CPU_PROBE)
+                return define(self, xml, flags)
+
+            patch.setattr(connect, "defineXMLFlags", shortened)
+        yield
+
+
+@pytest.fixture
+async def fake_host(tmp_path: Path) -> AsyncIterator[FakeHost]:
+    host = FakeHost(tmp_path)
+    await host.backend.open()
+    yield host
+    await host.clean_up()
+
+
+@pytest.fixture
+async def libvirt_host() -> AsyncIterator[LibvirtHost]:
+    pytest.importorskip("libvirt", reason="the Python binding of libvirt is not installed")
+    root = guest_directory()
+    try:
+        host = LibvirtHost(root)
+        try:
+            await host.backend.open()
+        except BlixardError as error:
+            pytest.skip(f"{LIBVIRT_URI} cannot be opened: {error}")
+        yield host
+        await host.clean_up()
+    finally:
+        remove_guest_directory(root)
+
+
+@pytest.fixture(scope="module")
+def two_libvirts() -> Iterator[tuple[Namespaces, Namespaces]]:
+    """Two hosts, in namespaces, with a libvirtd each."""
+    pytest.importorskip("libvirt", reason="the Python binding of libvirt is not installed")
+    try:
+        with namespaces() as one, namespaces() as other:
+            yield one, other
+    except Unable as error:
+        pytest.skip(str(error))
+
+
+@pytest.fixture(params=["fake", pytest.param("libvirt", marks=pytest.mark.libvirt)])
+def host(request: pytest.FixtureRequest) -> Host:
+    chosen: Host = request.getfixturevalue(f"{request.param}_host")
+    return chosen
+
+
+@pytest.fixture
+async def watcher(host: Host) -> AsyncIterator[Watcher]:
+    watcher = Watcher(host.backend)
+    async with asyncio.TaskGroup() as group:
+        following = group.create_task(watcher.run())
+        yield watcher
+        following.cancel()

@@ -1,0 +1,116 @@
+"""Following the leases: what is told, and what a failed look does."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from blixard.hypervisor.libvirt.networks import address_watch
+from blixard.hypervisor.libvirt.networks.address_watch import AddressWatch, Leases
+from blixard.model.errors import BlixardError, Code
+
+
+class Network:
+    """A directory in which something changes, and the leases then."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.leases: Leases = {}
+        self.failures = 0
+        self.code = Code.UNAVAILABLE
+        self.told: asyncio.Queue[str] = asyncio.Queue()
+        self.watch = AddressWatch(
+            leases=self.read, changed=self.told.put_nowait, directory=directory
+        )
+
+    async def read(self) -> Leases:
+        if self.failures:
+            self.failures -= 1
+            raise BlixardError(self.code, "libvirt is away")
+        return self.leases
+
+    def lease(self, **leases: tuple[str, ...]) -> None:
+        self.leases = leases
+        (self.directory / "status").write_text("")
+
+    async def next(self) -> str:
+        async with asyncio.timeout(60):
+            return await self.told.get()
+
+
+@pytest.fixture
+def network(tmp_path: Path) -> Network:
+    return Network(tmp_path)
+
+
+async def test_each_change_of_a_lease_is_told_of_its_owner_alone(network: Network) -> None:
+    network.watch.owns("u1", ("a", "b"))
+    network.watch.owns("u2", ("c",))
+    network.lease(a=("10.0.0.1",), x=("10.0.0.9",))
+    network.watch.follow_leases()
+    network.watch.follow_leases()
+    assert await network.next() == "u1"
+    network.lease(a=("10.0.0.1",), c=("10.0.0.2",))
+    assert await network.next() == "u2"
+    network.lease(c=("10.0.0.2",))
+    assert await network.next() == "u1", "a lease that ended"
+    network.watch.forget("u2")
+    network.lease(b=("10.0.0.3",))
+    assert await network.next() == "u1"
+    assert network.told.empty()
+    await network.watch.close()
+
+
+async def test_a_look_that_fails_is_made_again(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(address_watch, "RETRY_SECONDS_MIN", 0.01)
+    network.failures = 3
+    network.watch.owns("u1", ("a",))
+    network.lease(a=("10.0.0.1",))
+    network.watch.follow_leases()
+    assert await network.next() == "u1"
+    assert network.failures == 0
+    await network.watch.close()
+
+
+async def test_a_libvirt_without_networks_is_not_asked_again(network: Network) -> None:
+    network.failures, network.code = 5, Code.UNSUPPORTED
+    network.watch.owns("u1", ("a",))
+    network.lease(a=("10.0.0.1",))
+    network.watch.follow_leases()
+    while network.failures == 5:
+        await asyncio.sleep(0)
+    await network.watch.close()
+    assert network.failures == 4
+    assert network.told.empty()
+
+
+async def test_without_the_directory_it_ends_and_can_begin_later(tmp_path: Path) -> None:
+    network = Network(tmp_path / "later")
+    network.watch.owns("u1", ("a",))
+    network.leases = {"a": ("10.0.0.1",)}
+    network.watch.follow_leases()
+    await asyncio.sleep(0)
+    await asyncio.sleep(0)
+    assert network.told.empty()
+    network.directory.mkdir()
+    network.watch.follow_leases()
+    assert await network.next() == "u1"
+    await network.watch.close()
+    await network.watch.close()
+
+
+async def test_lost_changes_of_neighbours_concern_everybody(network: Network) -> None:
+    network.watch.owns("u1", ("52:54:00:00:00:01",))
+    network.watch.owns("u2", ("52:54:00:00:00:02",))
+    network.watch.open()
+    network.watch._seen("52:54:00:00:00:02")
+    assert await network.next() == "u2"
+    network.watch._seen("52:54:00:00:00:03")
+    network.watch._seen("")
+    assert [await network.next(), await network.next()] == ["u1", "u2"]
+    assert network.told.empty()
+    await network.watch.close()

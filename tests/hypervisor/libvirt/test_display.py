@@ -1,0 +1,66 @@
+"""A display's descriptor belongs to somebody at each moment, and is closed by whoever has it."""
+
+from __future__ import annotations
+
+import os
+import socket
+from collections.abc import Iterator
+
+import pytest
+
+pytest.importorskip("libvirt", reason="the Python binding of libvirt is not installed")
+
+from blixard.hypervisor.libvirt.guest.display import Handover, LibvirtDisplay
+
+
+@pytest.fixture
+def ends() -> Iterator[tuple[int, socket.socket]]:
+    ours, theirs = socket.socketpair()
+    with theirs:
+        yield ours.detach(), theirs
+
+
+def is_open(descriptor: int) -> bool:
+    try:
+        os.fstat(descriptor)
+    except OSError:
+        return False
+    return True
+
+
+def test_what_comes_too_late_is_closed(ends: tuple[int, socket.socket]) -> None:
+    handover = Handover()
+    handover.give_up()
+    handover.put(ends[0])
+    assert not is_open(ends[0])
+
+
+def test_what_nobody_takes_is_closed(ends: tuple[int, socket.socket]) -> None:
+    handover = Handover()
+    handover.put(ends[0])
+    handover.give_up()
+    handover.give_up()
+    assert not is_open(ends[0])
+
+
+async def test_what_was_taken_is_the_takers(ends: tuple[int, socket.socket]) -> None:
+    handover = Handover()
+    handover.put(ends[0])
+    display = await LibvirtDisplay.over(handover.take())
+    handover.give_up()
+    ends[1].sendall(b"RFB")
+    assert await display.read() == b"RFB"
+    await display.write(b"yes")
+    assert ends[1].recv(3) == b"yes"
+    ends[1].close()
+    assert await display.read() == b""
+    await display.close()
+    assert not is_open(ends[0])
+
+
+async def test_what_is_no_socket_is_refused_and_closed() -> None:
+    read, write = os.pipe()
+    os.close(write)
+    with pytest.raises(OSError):
+        await LibvirtDisplay.over(read)
+    assert not is_open(read)

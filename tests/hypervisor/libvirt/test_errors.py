@@ -1,0 +1,109 @@
+from __future__ import annotations
+
+import errno
+
+import pytest
+
+libvirt = pytest.importorskip("libvirt")
+
+from blixard.hypervisor.libvirt.connection.errors import (  # noqa: E402
+    is_no_domain,
+    is_no_snapshot,
+    is_wrong_state,
+    translate,
+)
+from blixard.hypervisor.libvirt.migration.source import is_aborted  # noqa: E402
+from blixard.model.errors import Code  # noqa: E402
+
+
+def failure(
+    code: int, message: str = "it failed", domain: int = libvirt.VIR_FROM_QEMU, number: int = -1
+):
+    error = libvirt.libvirtError(message)
+    error.err = (code, domain, message, libvirt.VIR_ERR_ERROR, None, None, None, number, -1)
+    return error
+
+
+@pytest.mark.parametrize(
+    ("error", "code"),
+    [
+        (failure(libvirt.VIR_ERR_NO_DOMAIN), Code.NOT_FOUND),
+        (failure(libvirt.VIR_ERR_OPERATION_INVALID), Code.FAILED_PRECONDITION),
+        (failure(libvirt.VIR_ERR_CONFIG_UNSUPPORTED), Code.UNSUPPORTED),
+        (failure(libvirt.VIR_ERR_NO_CONNECT), Code.UNAVAILABLE),
+        (failure(libvirt.VIR_ERR_OPERATION_TIMEOUT), Code.UNAVAILABLE),
+        (
+            failure(libvirt.VIR_ERR_INTERNAL_ERROR, "closed", libvirt.VIR_FROM_RPC),
+            Code.UNAVAILABLE,
+        ),
+        (
+            failure(libvirt.VIR_ERR_SYSTEM_ERROR, "no socket", libvirt.VIR_FROM_RPC),
+            Code.UNAVAILABLE,
+        ),
+        (failure(libvirt.VIR_ERR_SYSTEM_ERROR, "no such file"), Code.FAILED_PRECONDITION),
+        (failure(libvirt.VIR_ERR_AUTH_FAILED, "no", libvirt.VIR_FROM_RPC), Code.PERMISSION_DENIED),
+        (
+            failure(
+                libvirt.VIR_ERR_INTERNAL_ERROR,
+                "cannot set up guest memory 'pc.ram': Cannot allocate memory",
+            ),
+            Code.RESOURCE_EXHAUSTED,
+        ),
+        (
+            failure(libvirt.VIR_ERR_SYSTEM_ERROR, "write: No space left on device"),
+            Code.RESOURCE_EXHAUSTED,
+        ),
+        (
+            failure(
+                libvirt.VIR_ERR_SYSTEM_ERROR,
+                "Auf dem Gerät ist kein Speicherplatz mehr verfügbar",
+                number=errno.ENOSPC,
+            ),
+            Code.RESOURCE_EXHAUSTED,
+        ),
+        (failure(libvirt.VIR_ERR_XML_ERROR), Code.INTERNAL),
+        (failure(999_999), Code.INTERNAL),
+    ],
+)
+def test_codes(error, code: Code):
+    translated = translate(error, "start it")
+    assert translated.code is code
+    assert translated.message.startswith("libvirt could not start it: ")
+    assert (translated.retry_after is not None) == (code is Code.UNAVAILABLE)
+
+
+def test_an_error_without_details_is_internal():
+    libvirt.virResetLastError()  # or it has the details of one that came before in this thread
+    assert translate(libvirt.libvirtError("x"), "do it").code is Code.INTERNAL
+
+
+def test_messages_are_one_short_line():
+    # libvirtError prefers what the library said last in this thread, whoever asked it.
+    libvirt.virResetLastError()
+    long = failure(libvirt.VIR_ERR_INTERNAL_ERROR, "first\nsecond\n" + "x" * 5000)
+    message = translate(long, "do it").message
+    assert "first second" in message
+    assert len(message) < 1100
+
+
+@pytest.mark.parametrize(
+    ("code", "kind"),
+    [
+        (libvirt.VIR_ERR_NO_DOMAIN, is_no_domain),
+        (libvirt.VIR_ERR_NO_DOMAIN_SNAPSHOT, is_no_snapshot),
+        (libvirt.VIR_ERR_OPERATION_INVALID, is_wrong_state),
+    ],
+)
+def test_the_kinds_that_callers_ask_for(code, kind):
+    kinds = (is_no_domain, is_no_snapshot, is_wrong_state)
+    assert [one for one in kinds if one(failure(code))] == [kind]
+
+
+def test_an_abort_that_meets_the_switch_is_an_abort() -> None:
+    refused = (
+        "internal error: unable to execute QEMU command 'migrate-continue': "
+        "Migration not in expected state: cancelled"
+    )
+    assert is_aborted(failure(libvirt.VIR_ERR_INTERNAL_ERROR, refused))
+    assert is_aborted(failure(libvirt.VIR_ERR_OPERATION_ABORTED))
+    assert not is_aborted(failure(libvirt.VIR_ERR_INTERNAL_ERROR, "the monitor was closed"))

@@ -1,0 +1,56 @@
+"""UEFI as libvirt finds it, or does not."""
+
+from __future__ import annotations
+
+import re
+from functools import partial
+
+import pytest
+
+pytest.importorskip("libvirt", reason="the Python binding of libvirt is not installed")
+
+from blixard.hypervisor.contract.backend import Accelerator
+from blixard.hypervisor.libvirt.connection.main import Connection
+from blixard.hypervisor.libvirt.domain import lifecycle as domains
+from blixard.hypervisor.libvirt.xml.domain import Cache, domain_xml
+from blixard.hypervisor.networks.table import BUILT_IN_ALONE
+from blixard.model.errors import BlixardError, Code
+from blixard.model.vm import Firmware
+from tests.hypervisor.hosts import LIBVIRT_URI, LibvirtHost, virsh
+
+pytestmark = pytest.mark.libvirt
+
+
+async def test_a_host_without_it_is_told_what_to_install(libvirt_host: LibvirtHost) -> None:
+    """No host has UEFI with secure boot for this old a machine."""
+    domain = libvirt_host.domain(seed=False, firmware=Firmware.UEFI)
+    xml = domain_xml(domain, Accelerator.TCG, Cache.NONE, libvirt_host.owner)
+    xml = re.sub(r"<controller type=\"pci\"[^>]*>", "", xml)  # of PCI Express, which it lacks
+    xml = xml.replace('bus="sata"', 'bus="ide"')
+    impossible = xml.replace('machine="q35"', 'machine="pc"').replace(
+        'enabled="no" name="secure-boot"', 'enabled="yes" name="secure-boot"'
+    )
+    assert impossible != xml
+    connection = Connection(LIBVIRT_URI, on_change=lambda _: None, on_connect=lambda: None)
+    await connection.open()
+    try:
+        start = partial(
+            domains.start, uuid=domain.uuid, owner=libvirt_host.owner, networks=BUILT_IN_ALONE
+        )
+        define = partial(
+            domains.define, domain=domain, xml=impossible, owner=libvirt_host.owner, network="none"
+        )
+        with pytest.raises(BlixardError, match="install the package ovmf") as caught:
+            await connection.call("define", define)
+            await connection.call("start", start)
+    finally:
+        await connection.close()
+    assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "firmware")
+
+
+async def test_its_variables_lie_with_the_domain(libvirt_host: LibvirtHost) -> None:
+    domain = libvirt_host.domain(seed=False, firmware=Firmware.UEFI)
+    await libvirt_host.backend.define(domain)
+    await libvirt_host.backend.start(domain.uuid)
+    assert f"{domain.directory}/nvram.fd</nvram>" in virsh("dumpxml", domain.uuid)
+    assert (libvirt_host.root / domain.uuid / "nvram.fd").stat().st_mode & 0o077 == 0

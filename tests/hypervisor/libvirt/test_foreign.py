@@ -1,0 +1,32 @@
+"""Which machines of foreign domains can be had here."""
+
+from __future__ import annotations
+
+from xml.etree.ElementTree import fromstring
+
+import pytest
+
+pytest.importorskip("libvirt", reason="the Python binding of libvirt is not installed")
+
+from blixard.hypervisor.libvirt.domain.foreign import platform_problem
+
+Q35 = "<type arch='x86_64' machine='q35'>hvm</type>"
+
+
+@pytest.mark.parametrize(
+    ("kind", "system", "devices", "says"),
+    [
+        ("qemu", Q35, "", ""),
+        ("kvm", Q35 + "<loader type='rom'>/x</loader>", "<disk/>", ""),
+        ("kvm", Q35 + "<loader readonly='yes' type='pflash'>/x</loader>", "", ""),
+        ("kvm", "<type arch='aarch64'>hvm</type>", "", "aarch64"),
+        ("lxc", "<type arch='x86_64'>exe</type>", "", "lxc"),
+        ("xen", "<type>linux</type>", "", "xen"),
+        ("qemu", "", "", "no x86-64"),
+        ("qemu", Q35, "<hostdev mode='subsystem' type='pci'/>", "devices of the host"),
+    ],
+)
+def test_platforms(kind: str, system: str, devices: str, says: str) -> None:
+    xml = f"<domain type='{kind}'><os>{system}</os><devices>{devices}</devices></domain>"
+    problem = platform_problem(fromstring(xml))
+    assert says in problem and bool(says) is bool(problem)

@@ -1,0 +1,59 @@
+"""What is read of a host's CPU, in the words of its libvirt."""
+
+from __future__ import annotations
+
+from blixard.hypervisor.libvirt.xml import cpu as cpu_xml
+from blixard.model.host_cpu import HostCpu
+
+CAPABILITIES = """\
+<capabilities>
+  <host><cpu><arch>x86_64</arch><signature family='25' model='1' stepping='1'/>
+    <maxphysaddr mode='emulate' bits='48'/></cpu></host>
+  <guest><arch name='x86_64'>
+    <machine maxCpus='288'>pc-q35-7.2</machine><machine canonical='pc-q35-7.2'>q35</machine>
+    <machine maxCpus='255'>pc-i440fx-7.2</machine><machine maxCpus='288'>pc-q35-6.2</machine>
+  </arch></guest>
+  <guest><arch name='i686'><machine maxCpus='288'>pc-q35-5.2</machine></arch></guest>
+</capabilities>
+"""
+SHORT = """\
+<cpu mode='custom' match='exact'><model fallback='forbid'>EPYC</model><vendor>AMD</vendor>
+  <feature policy='require' name='x2apic'/><feature policy='disable' name='monitor'/>
+  <feature policy='require' name='vmx-ept'/></cpu>
+"""
+WHOLE = """\
+<cpu mode='custom' match='exact'><model fallback='forbid'>EPYC</model><vendor>AMD</vendor>
+  <feature policy='require' name='x2apic'/><feature policy='require' name='avx2'/>
+  <feature policy='disable' name='monitor'/><feature policy='require' name='vmx-ept'/></cpu>
+"""
+DOMAIN = """\
+<domainCapabilities><cpu>
+  <mode name='maximum' supported='yes'/>
+  <mode name='host-model' supported='{}'><model fallback='forbid'>EPYC</model></mode>
+</cpu></domainCapabilities>
+"""
+
+
+def test_a_cpu_is_its_model_and_what_differs_from_that() -> None:
+    found = cpu_xml.read_cpu(SHORT, WHOLE, ("EPYC",))
+    assert found == HostCpu(
+        vendor="AMD",
+        model="EPYC",
+        features=("avx2", "x2apic"),
+        added=("x2apic",),
+        missing=("monitor",),
+        models=("EPYC",),
+    )
+    of_host = cpu_xml.of_processor(found, CAPABILITIES)
+    assert (of_host.signature, of_host.address_bits) == ("25/1/1", 48)
+    silent = cpu_xml.of_processor(found, "<capabilities/>")
+    assert (silent.signature, silent.address_bits) == ("", 0)
+
+
+def test_machine_types_without_a_version_or_of_another_kind_do_not_count() -> None:
+    assert cpu_xml.machines(CAPABILITIES) == ("pc-q35-6.2", "pc-q35-7.2")
+
+
+def test_a_host_without_a_model_of_its_own_has_none() -> None:
+    assert "<model" in cpu_xml.host_model(DOMAIN.format("yes"))
+    assert cpu_xml.host_model(DOMAIN.format("no")) == ""

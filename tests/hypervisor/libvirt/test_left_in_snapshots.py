@@ -1,0 +1,48 @@
+"""What a domain that goes leaves in its volumes, on libvirt's test driver."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+pytest.importorskip("libvirt", reason="the Python binding of libvirt is not installed")
+
+import libvirt
+
+from blixard.hypervisor.libvirt.domain.lifecycle import clear_volumes
+
+ALIAS = '<alias name="ua-volume-data"/>'
+
+
+@pytest.fixture
+def connect() -> Iterator[Any]:
+    connection = libvirt.open("test:///default")
+    yield connection
+    connection.close()
+
+
+def domain_with(connect: Any, alias: str) -> Any:
+    domain = connect.defineXML(
+        f"""<domain type="test"><name>web1</name><memory>1024</memory><os><type>hvm</type></os>
+        <devices><disk type="file" device="disk"><driver name="qemu" type="qcow2"/>
+        <source file="/volumes/data.qcow2"/><target dev="vdc"/>{alias}</disk>
+        </devices></domain>"""
+    )
+    for name in ("s1", "s2"):
+        domain.snapshotCreateXML(f"<domainsnapshot><name>{name}</name></domainsnapshot>")
+    return domain
+
+
+def test_a_volume_keeps_no_snapshot_of_a_domain_that_goes(connect: Any) -> None:
+    domain = domain_with(connect, ALIAS)
+    clear_volumes(domain)
+    assert domain.listAllSnapshots() == []
+    clear_volumes(domain)
+
+
+def test_what_goes_with_the_domain_is_not_cleared_first(connect: Any) -> None:
+    domain = domain_with(connect, "")
+    clear_volumes(domain)
+    assert len(domain.listAllSnapshots()) == 2

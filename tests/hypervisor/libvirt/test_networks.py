@@ -1,0 +1,206 @@
+"""The networks as libvirt has them, and what only a real libvirt can show of cards."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from xml.etree import ElementTree
+
+import msgspec
+import pytest
+
+from blixard.hypervisor.contract.backend import Domain, Nic
+from blixard.hypervisor.libvirt.networks.address_watch import LEASES
+from blixard.hypervisor.libvirt.xml.network import nat_xml, read_network
+from blixard.hypervisor.networks.table import NetworkTable
+from blixard.model.errors import BlixardError, Code
+from tests.hypervisor.hosts import LibvirtHost, Watcher, virsh
+
+pytestmark = pytest.mark.libvirt
+
+SCHEMA = Path("/usr/share/libvirt/schemas/network.rng")
+A, B = "52:54:00:bb:03:01", "52:54:00:bb:03:02"
+
+
+@pytest.fixture
+def host(libvirt_host: LibvirtHost) -> LibvirtHost:
+    return libvirt_host
+
+
+def on_nat(host: LibvirtHost, mac: str = A) -> Domain:
+    return host.domain(nics=(Nic(mac=mac, network="nat"),))
+
+
+async def running(host: LibvirtHost, domain: Domain) -> Domain:
+    await host.backend.define(domain)
+    try:
+        await host.backend.start(domain.uuid)
+    except BlixardError as error:
+        if "libvirt could not make it" in error.message or "dnsmasq" in error.message:
+            pytest.skip(str(error))
+        raise
+    return domain
+
+
+@pytest.fixture
+def foreign(host: LibvirtHost) -> Iterator[str]:
+    """A network of somebody else that has the name of ours; not active."""
+    name = host.networks.nat_name
+    path = host.root / "foreign-network.xml"
+    path.write_text(f"<network><name>{name}</name><bridge name='{name}'/></network>")
+    virsh("net-define", str(path))
+    yield name
+    virsh("net-undefine", name)
+
+
+@pytest.mark.parametrize("owner", ["", "c0ffee.n-1"])
+def test_the_network_fits_libvirts_schema_and_bears_its_owner(owner: str):
+    if not SCHEMA.exists():
+        pytest.skip(f"{SCHEMA} is not installed")
+    etree = pytest.importorskip("lxml.etree")
+    schema = etree.RelaxNG(etree.parse(SCHEMA))
+    table = NetworkTable(nat_name="bx-nat", nat_subnet="10.217.9.8/29")
+    xml = nat_xml(table, owner, "/var/lib/x.hosts")
+    assert schema.validate(etree.fromstring(xml)), schema.error_log
+    file = "/var/lib/x.hosts"
+    assert read_network(xml) == (owner, "10.217.9.8/29", file, {}, f"{file}-names")
+    root = ElementTree.fromstring(xml)
+    assert root.find("ip").attrib == {"address": "10.217.9.9", "prefix": "29"}
+    assert root.find("ip/dhcp/range").attrib == {"start": "10.217.9.10", "end": "10.217.9.14"}
+    assert root.find("mac").attrib == {"address": "02:62:0a:d9:09:09"}, "as on other hosts"
+    assert read_network("<network><name>default</name></network>") == (None, "", "", {}, "")
+
+
+async def test_nat_is_made_when_a_guest_needs_it_and_is_not_libvirts_to_keep(host: LibvirtHost):
+    name = host.networks.nat_name
+    first = host.domain(nics=(Nic(mac=B),))
+    await host.backend.define(first)
+    await host.backend.start(first.uuid)
+    assert name not in virsh("net-list", "--all", "--name").split()
+    address = host.networks.nat_subnet.replace(".0/24", ".9")
+    off = host.domain(nics=(Nic(mac=A, network="nat", address=address),))
+    await host.backend.define(off)
+    domains = [on_nat(host, f"52:54:00:bb:03:1{number}") for number in range(3)]
+    await running(host, domains[0])
+    assert await host.kept_addresses() == {A: address}, "also for one that is off"
+    await asyncio.gather(*(running(host, domain) for domain in domains[1:]))
+    told = virsh("net-info", name).split()
+    assert told[told.index("Active:") + 1] == "yes"
+    assert told[told.index("Persistent:") + 1] == "no"
+    await host.reopen()
+    await running(host, on_nat(host))
+
+
+async def test_a_foreign_network_is_left_alone(host: LibvirtHost, foreign: str):
+    before = virsh("net-dumpxml", foreign)
+    domain = on_nat(host)
+    await host.backend.define(domain)
+    with pytest.raises(BlixardError) as caught:
+        await host.backend.start(domain.uuid)
+    assert caught.value.code is Code.FAILED_PRECONDITION
+    assert f"libvirt's network '{foreign}' is not blixard's" in caught.value.message
+    assert "vm.nat_network" in caught.value.message
+    assert virsh("net-dumpxml", foreign) == before
+
+
+async def test_the_network_of_another_node_is_left_alone(host: LibvirtHost):
+    await running(host, on_nat(host))
+    owner, host.owner = host.owner, "bxtest-other"
+    await host.reopen()
+    other = on_nat(host, B)
+    try:
+        await host.backend.define(other)
+        with pytest.raises(BlixardError, match=f"belongs to node '{owner}'") as caught:
+            await host.backend.start(other.uuid)
+        assert caught.value.code is Code.FAILED_PRECONDITION
+    finally:
+        await host.backend.undefine(other.uuid, other.directory)
+        host.owner = owner
+        await host.reopen()
+
+
+async def test_a_subnet_that_the_host_has_a_route_to_is_refused_with_the_route(host: LibvirtHost):
+    bridge = f"{host.networks.nat_name[:-1]}x"
+    subnet = host.networks.nat_subnet
+    try:
+        subprocess.run(("ip", "link", "add", bridge, "type", "bridge"), check=True)
+    except (OSError, subprocess.CalledProcessError) as error:
+        pytest.skip(f"no bridge can be made here: {error}")
+    try:
+        address = subnet.replace(".0/24", ".129/25")
+        for command in (("address", "add", address, "dev", bridge), ("link", "set", bridge, "up")):
+            subprocess.run(("ip", *command), check=True)
+        domain = on_nat(host)
+        await host.backend.define(domain)
+        with pytest.raises(BlixardError) as caught:
+            await host.backend.start(domain.uuid)
+        assert caught.value.code is Code.FAILED_PRECONDITION
+        route = subnet.replace(".0/24", ".128/25")
+        assert f"{subnet} overlaps the host's route {route} dev {bridge}" in caught.value.message
+    finally:
+        subprocess.run(("ip", "link", "delete", bridge), check=True)
+
+
+async def test_a_card_that_the_guest_keeps_has_no_link_and_goes_at_a_reset(host: LibvirtHost):
+    domain = host.domain(nics=(Nic(mac=A), Nic(mac=B)), heeds=False)
+    await host.backend.define(domain)
+    await host.backend.start(domain.uuid)
+    await host.booted(domain)
+    wanted = msgspec.structs.replace(domain, revision=2, nics=(Nic(mac=B),))
+    await host.backend.define(wanted)
+    with pytest.raises(BlixardError) as caught:
+        await host.backend.update(wanted)
+    assert caught.value.code is Code.UNAVAILABLE
+    assert f"has not let go of interface {A}" in caught.value.message
+    assert set(await host.cards(domain)) == {A, B}
+    assert "down" in virsh("domif-getlink", domain.uuid, A)
+    assert "up" in virsh("domif-getlink", domain.uuid, B)
+    found = await host.backend.observe(domain.uuid)
+    assert found is not None
+    assert (found.running_revision, found.macs) == (1, (A, B))
+    await host.backend.reset(domain.uuid)
+    await host.booted(domain, times=2)
+    await host.backend.update(wanted)
+    assert await host.cards(domain) == {B: "user"}
+
+
+async def test_a_guest_without_a_free_port_says_so(host: LibvirtHost):
+    domain = host.domain(nics=())
+    await host.backend.define(domain)
+    await host.backend.start(domain.uuid)
+    for number in range(8):
+        path = host.root / f"taken-{number}.xml"
+        path.write_text("<interface type='user'><model type='virtio'/></interface>")
+        virsh("attach-device", domain.uuid, str(path), "--live")
+    wanted = msgspec.structs.replace(domain, revision=2, nics=(Nic(mac=A),))
+    await host.backend.define(wanted)
+    cards = await host.cards(domain)
+    assert len(cards) == 8
+    keep = tuple(Nic(mac=mac) for mac in cards)
+    with pytest.raises(BlixardError) as caught:
+        await host.backend.update(msgspec.structs.replace(wanted, nics=(*keep, Nic(mac=A))))
+    assert caught.value.code is Code.FAILED_PRECONDITION
+    assert f"no free port for interface {A}" in caught.value.message
+    assert await host.cards(domain) == cards
+
+
+async def test_a_lease_is_an_event_and_an_address(host: LibvirtHost, watcher: Watcher):
+    """The lease is written as dnsmasq's helper writes it: into the status file, by a rename."""
+    domain = await running(host, on_nat(host))
+    found = await host.backend.observe(domain.uuid)
+    assert found is not None
+    assert found.addresses == ()
+    address = host.networks.nat_subnet.replace(".0/24", ".77")
+    lease = {"ip-address": address, "mac-address": A, "expiry-time": 4_000_000_000}
+    status = LEASES / f"{host.networks.nat_name}.status"
+    watcher.seen.clear()
+    staging = status.with_suffix(".bxtest")
+    staging.write_text(json.dumps([lease]))
+    staging.replace(status)
+    await watcher.told(domain.uuid)
+    after = await host.backend.observe(domain.uuid)
+    assert after is not None
+    assert after.addresses == (address,)

@@ -1,0 +1,225 @@
+"""Snapshots on a real libvirt: memory, several disks, a full disk, firmware."""
+
+from __future__ import annotations
+
+import asyncio
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from xml.etree import ElementTree
+
+import msgspec
+import pytest
+
+from blixard.hypervisor.contract.backend import Domain, DomainState
+from blixard.hypervisor.disks import saved_memory
+from blixard.model.errors import BlixardError, Code
+from blixard.model.hardware import DiskBus
+from tests.hypervisor.hosts import BASE_BYTES, PATIENCE_SECONDS, LibvirtHost, qemu_io, virsh
+
+pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
+
+REPLACED = msgspec.structs.replace
+FLASH = Path("/usr/share/OVMF/OVMF_CODE_4M.fd")
+
+
+@pytest.fixture
+def host(libvirt_host: LibvirtHost) -> LibvirtHost:
+    return libvirt_host
+
+
+def counting_boot_sector() -> bytes:
+    """A guest that keeps a letter in its memory: it prints the next one for whatever is typed."""
+    code = bytearray(b"\xfb\xc6\x06\x00\x7ea")  # sti; mov byte [0x7e00], 'a'
+    for character in b"ready":
+        code += bytes((0xBA, 0xF8, 0x03, 0xB0, character, 0xEE))  # out 0x3f8, character
+    loop = len(code)
+    code += b"\xf4"  # hlt: the timer ends it
+    poll = len(code)
+    code += b"\xba\xfd\x03\xec\xa8\x01"  # in al, 0x3fd (line status); test al, 1 (data ready)
+    answer = b"\xba\xf8\x03\xec\xa0\x00\x7e\xee\xfe\x06\x00\x7e"  # in; mov al, [0x7e00]; out; inc
+    code += bytes((0x74, len(answer) + 2)) + answer  # jz past the answer
+    code += bytes((0xEB, (poll - len(code) - 2) & 0xFF))
+    code += bytes((0xEB, (loop - len(code) - 2) & 0xFF))
+    return bytes(code).ljust(510, b"\0") + b"\x55\xaa"
+
+
+async def type_and_read(host: LibvirtHost, domain: Domain, count: int) -> bytes:
+    """What the guest answers to so many keys."""
+    stream = await host.backend.console(domain.uuid)
+    seen = b""
+    try:
+        async with asyncio.timeout(PATIENCE_SECONDS):
+            for _ in range(count):
+                await stream.write(b"x")
+                wanted = len(seen) + 1
+                while len(seen) < wanted:
+                    seen += await stream.read()
+    finally:
+        await stream.close()
+    return seen
+
+
+async def test_a_guest_remembers_what_it_knew_and_nothing_since(host: LibvirtHost):
+    base = host.root / "counting.img"
+    base.write_bytes(counting_boot_sector().ljust(BASE_BYTES, b"\0"))
+    domain = host.domain()
+    domain = REPLACED(domain, overlay=REPLACED(domain.overlay, base_path=str(base)))
+    await host.backend.define(domain)
+    await host.backend.start(domain.uuid)
+    await host.booted(domain)
+    assert await type_and_read(host, domain, 3) == b"abc"
+    await host.backend.snapshot_create(domain.uuid, "s1", "")
+    assert await type_and_read(host, domain, 2) == b"de"
+    await host.backend.snapshot_revert(domain.uuid, "s1")
+    assert await type_and_read(host, domain, 3) == b"def"
+    await host.backend.destroy(domain.uuid)
+    await host.backend.snapshot_revert(domain.uuid, "s1")
+    assert await type_and_read(host, domain, 1) == b"d"
+
+
+def redefined(domain: Domain, change: str) -> None:
+    """Change the persistent definition behind the backend's back."""
+    root = ElementTree.fromstring(virsh("dumpxml", "--inactive", domain.uuid))
+    if change == "second disk":
+        devices = root.find("devices")
+        assert devices is not None
+        disk = ElementTree.SubElement(devices, "disk", type="file", device="disk")
+        ElementTree.SubElement(disk, "driver", name="qemu", type="qcow2")
+        ElementTree.SubElement(disk, "source", file=f"{domain.directory}/data.qcow2")
+        ElementTree.SubElement(disk, "target", dev="vdc", bus="virtio")
+    else:
+        system = root.find("os")
+        assert system is not None
+        loader = ElementTree.SubElement(system, "loader", readonly="yes", type="pflash")
+        loader.text = str(FLASH)
+        ElementTree.SubElement(system, "nvram").text = f"{domain.directory}/nvram.fd"
+    path = Path(domain.directory) / "changed.xml"
+    path.write_text(ElementTree.tostring(root, encoding="unicode"))
+    virsh("define", str(path))
+
+
+@pytest.mark.parametrize("on", [True, False])
+async def test_every_disk_that_can_be_written_goes_back(host: LibvirtHost, on: bool):
+    domain = host.domain()
+    await host.backend.define(domain)
+    data = f"{domain.directory}/data.qcow2"
+    subprocess.run(("qemu-img", "create", "-q", "-f", "qcow2", data, "1M"), check=True)
+    qemu_io(data, "write -P 0x6f 0 512")
+    host.write_disk(domain, b"old")
+    redefined(domain, "second disk")
+    if on:
+        await host.backend.start(domain.uuid)
+        await host.booted(domain)
+    await host.backend.snapshot_create(domain.uuid, "s1", "")
+    await host.backend.destroy(domain.uuid)
+    qemu_io(data, "write -P 0x6e 0 512")
+    host.write_disk(domain, b"new")
+    await host.backend.snapshot_revert(domain.uuid, "s1")
+    await host.backend.destroy(domain.uuid)
+    assert host.read_disk(domain, 3) == b"old"
+    assert "6f 6f" in qemu_io(data, "read -v 0 16")
+
+
+@pytest.mark.parametrize("on", [True, False])
+async def test_firmware_in_flash_is_named(host: LibvirtHost, on: bool):
+    if not FLASH.exists():
+        pytest.skip("the package ovmf is not installed")
+    domain = host.domain()
+    await host.backend.define(domain)
+    redefined(domain, "firmware")
+    if on:
+        await host.backend.start(domain.uuid)
+    before = await host.backend.observe(domain.uuid)
+    try:
+        await host.backend.snapshot_create(domain.uuid, "s1", "")
+    except BlixardError as error:
+        assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "firmware")
+        assert "UEFI" in error.message
+    else:
+        (found,) = await host.backend.snapshots(domain.uuid)
+        assert found.name == "s1", "a libvirt that can has done so"
+    after = await host.backend.observe(domain.uuid)
+    assert after is not None
+    assert REPLACED(after, keeps_name=False) == before  # a snapshot holds it, where there is one
+
+
+@pytest.fixture
+def small_disk(host: LibvirtHost) -> Iterator[Path]:
+    """A file system of 4 MiB on which the host's next domains live."""
+    path = host.root / "small"
+    path.mkdir()
+    mount = ("mount", "-t", "tmpfs", "-o", "size=4m,mode=0711", "bxtest", str(path))
+    if subprocess.run(mount, capture_output=True, check=False).returncode != 0:
+        pytest.skip("this process may not mount a tmpfs")
+    whole, host.root = host.root, path
+    yield path
+    host.root = whole
+    for domain in host._domains.values():
+        if domain.uuid in virsh("list", "--uuid"):
+            virsh("destroy", domain.uuid)
+        virsh("undefine", "--snapshots-metadata", domain.uuid)
+    subprocess.run(("umount", str(path)), check=True)
+
+
+@pytest.mark.parametrize("looks_first", [True, False])
+async def test_a_full_disk_fails_the_snapshot_and_not_the_guest(
+    host: LibvirtHost, small_disk: Path, monkeypatch: pytest.MonkeyPatch, looks_first: bool
+):
+    if not looks_first:  # as if others had filled it meanwhile
+        monkeypatch.setattr(
+            "blixard.hypervisor.libvirt.snapshots.operations._check_space", lambda domain: None
+        )
+    domain = host.domain(memory_mib=64)
+    await host.backend.define(domain)
+    await host.backend.start(domain.uuid)
+    await host.booted(domain)
+    filler = small_disk / "filler"
+    with filler.open("wb", buffering=0) as file, pytest.raises(OSError, match="No space"):
+        while True:
+            file.write(bytes(4096))
+    before = await host.backend.observe(domain.uuid)
+    for state in (DomainState.RUNNING, DomainState.STOPPED):
+        with pytest.raises(BlixardError) as caught:
+            await host.backend.snapshot_create(domain.uuid, "s1", "")
+        assert caught.value.code is Code.RESOURCE_EXHAUSTED, str(caught.value)
+        found = await host.backend.observe(domain.uuid)
+        assert found is not None
+        assert found.state is state
+        assert await host.backend.snapshots(domain.uuid) == ()
+        if state is DomainState.RUNNING:
+            assert found == before
+            await host.backend.destroy(domain.uuid)
+    checked = ("qemu-img", "check", "-q", domain.overlay.path)
+    assert subprocess.run(checked, check=False).returncode == 0
+    filler.unlink()
+    await host.backend.snapshot_create(domain.uuid, "s1", "")
+    assert [one.name for one in await host.backend.snapshots(domain.uuid)] == ["s1"]
+
+
+@pytest.mark.parametrize(
+    ("on", "keeps_snapshot", "bus"),
+    [(True, False, DiskBus.VIRTIO), (True, True, DiskBus.SATA), (False, True, DiskBus.VIRTIO)],
+)
+async def test_saved_memory_is_not_readable_in_a_grown_disk(
+    host: LibvirtHost, on: bool, keeps_snapshot: bool, bus: DiskBus
+):
+    domain = host.domain(disk_bus=bus)
+    await host.backend.define(domain)
+    await host.backend.start(domain.uuid)
+    await host.booted(domain)
+    await host.backend.snapshot_create(domain.uuid, "s1", "")
+    await host.backend.snapshot_revert(domain.uuid, "s1")
+    if not keeps_snapshot:
+        await host.backend.snapshot_delete(domain.uuid, "s1")
+    if not on:
+        await host.backend.destroy(domain.uuid)
+    assert saved_memory.erase_commands(Path(domain.overlay.path)), "the revert left it there"
+    await host.backend.grow_disk(domain.uuid, 2**30)
+    await host.backend.destroy(domain.uuid)
+    assert "failed" not in qemu_io(domain.overlay.path, "read -P 0 512M 64M")
+    if keeps_snapshot:
+        await host.backend.snapshot_revert(domain.uuid, "s1")
+        seen = await host.backend.observe(domain.uuid)
+        assert seen is not None
+        assert seen.state is DomainState.RUNNING, "the snapshot has its memory still"

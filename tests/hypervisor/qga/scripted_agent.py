@@ -1,0 +1,83 @@
+"""An agent that a test plays: what it answers is whatever the test says, true or not."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar
+
+import msgspec
+
+from blixard.hypervisor.qga import scripts
+from blixard.hypervisor.qga.link import parsed
+from blixard.model.errors import BlixardError
+
+T = TypeVar("T")
+Answer = Callable[[Mapping[str, Any]], Any]
+
+SCRIPTS = ("MAKE", "RUN", "CLEAN", "PREPARE", "FINISH", "LOOK", "HASH", "SET_CLOCK")
+NAMES = {getattr(scripts, name): name for name in SCRIPTS}
+
+
+class ScriptedAgent:
+    """A Link. `answers` by the agent's command, or by the name of the script that it is to run.
+
+    An answer that is an error is raised. What has no answer goes well: scripts end with 0 and
+    print nothing, files take what is written and are empty to read.
+    """
+
+    name = "web1"
+
+    def __init__(self, **answers: Answer | object) -> None:
+        self.answers = answers
+        self.asked: list[tuple[str, Mapping[str, Any]]] = []
+        self._pid = 100
+        self._ended: dict[int, Any] = {}
+
+    async def ask(self, command: str, arguments: Mapping[str, Any], answer: type[T]) -> T:
+        await asyncio.sleep(0)
+        said = self._said(command, arguments)
+        if isinstance(said, BlixardError):
+            raise said
+        text = said if isinstance(said, str) else msgspec.json.encode({"return": said}).decode()
+        return parsed(self.name, command, text, answer)
+
+    def scripts(self) -> list[str]:
+        """The scripts that were run, in order."""
+        return [name for name, _ in self.asked if name in NAMES.values()]
+
+    def _said(self, command: str, arguments: Mapping[str, Any]) -> Any:
+        if command == "guest-exec":
+            script = NAMES[arguments["arg"][1]]
+            self.asked.append((script, arguments))
+            self._pid += 1
+            self._ended[self._pid] = self._answer(script, arguments, ended())
+            if "guest-exec" not in self.answers:
+                return {"pid": self._pid}
+        else:
+            self.asked.append((command, arguments))
+        if command in self.answers:
+            return self._answer(command, arguments, None)
+        if command == "guest-exec-status":
+            return self._ended[arguments["pid"]]
+        if command == "guest-file-write":
+            return {"count": len(base64.b64decode(arguments["buf-b64"])), "eof": False}
+        if command == "guest-file-read":
+            return {"count": 0, "buf-b64": "", "eof": True}
+        return 1000 if command == "guest-file-open" else {}
+
+    def _answer(self, key: str, arguments: Mapping[str, Any], default: Any) -> Any:
+        found = self.answers.get(key, default)
+        return found(arguments) if callable(found) else found
+
+
+def ended(code: int = 0, out: str = "", err: str = "", **more: Any) -> dict[str, Any]:
+    """The answer to guest-exec-status for a program that has ended."""
+    return {
+        "exited": True,
+        "exitcode": code,
+        "out-data": base64.b64encode(out.encode()).decode(),
+        "err-data": base64.b64encode(err.encode()).decode(),
+        **more,
+    }

@@ -1,0 +1,32 @@
+"""Which of a guest's addresses are its VM's."""
+
+from __future__ import annotations
+
+from blixard.hypervisor.qga.interfaces import INTERFACES, Interface, of_cards
+from blixard.hypervisor.qga.link import parsed
+
+# A host of containers, as qemu-ga 7.2 tells it.
+TOLD = """{"return": [
+ {"name": "lo", "ip-addresses": [
+   {"ip-address-type": "ipv4", "ip-address": "127.0.0.1", "prefix": 8},
+   {"ip-address-type": "ipv4", "ip-address": "10.99.0.1", "prefix": 32}],
+  "statistics": {"tx-packets": 1}, "hardware-address": "00:00:00:00:00:00"},
+ {"name": "enp1s0", "ip-addresses": [
+   {"ip-address-type": "ipv4", "ip-address": "192.0.2.10", "prefix": 24}],
+  "hardware-address": "52:54:00:AA:00:01"},
+ {"name": "br0", "ip-addresses": [
+   {"ip-address-type": "ipv4", "ip-address": "192.0.2.11", "prefix": 24}],
+  "hardware-address": "52:54:00:aa:00:02"},
+ {"name": "docker0", "ip-addresses": [
+   {"ip-address-type": "ipv4", "ip-address": "172.17.0.1", "prefix": 16}],
+  "hardware-address": "02:42:ac:11:00:01"},
+ {"name": "wg0", "ip-addresses": [
+   {"ip-address-type": "ipv4", "ip-address": "10.8.0.1", "prefix": 24}]},
+ {"name": "enp2s0", "hardware-address": "52:54:00:aa:00:03"}]}"""
+
+
+def test_only_those_of_its_own_cards() -> None:
+    interfaces = parsed("web1", INTERFACES, TOLD, list[Interface])
+    macs = {f"52:54:00:aa:00:0{number}" for number in (1, 2, 3)}
+    assert list(of_cards(interfaces, macs)) == ["192.0.2.10", "192.0.2.11"]
+    assert list(of_cards(interfaces, set())) == []

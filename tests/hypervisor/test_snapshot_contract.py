@@ -1,0 +1,260 @@
+"""What every backend promises of snapshots, on each of them."""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from blixard.hypervisor.contract.backend import Domain, DomainState, Observation
+from blixard.model.errors import BlixardError, Code
+from blixard.model.vm import Power
+from tests.hypervisor.hosts import Host
+
+REAL = pytest.param("libvirt", marks=[pytest.mark.libvirt, pytest.mark.slow])
+NOBODY = "00000000-0000-4000-8000-000000000000"
+
+
+@pytest.fixture(params=["fake", REAL])
+def host(request: pytest.FixtureRequest) -> Host:
+    chosen: Host = request.getfixturevalue(f"{request.param}_host")
+    return chosen
+
+
+async def observed(host: Host, domain: Domain) -> Observation:
+    found = await host.backend.observe(domain.uuid)
+    assert found is not None
+    return found
+
+
+async def defined(host: Host, **changes: Any) -> Domain:
+    domain = host.domain(**changes)
+    await host.backend.define(domain)
+    return domain
+
+
+async def running(host: Host, **changes: Any) -> Domain:
+    domain = await defined(host, **changes)
+    await host.backend.start(domain.uuid)
+    await host.booted(domain)
+    return domain
+
+
+async def names(host: Host, domain: Domain) -> list[str]:
+    return [one.name for one in await host.backend.snapshots(domain.uuid)]
+
+
+async def test_a_snapshot_of_a_guest_that_is_off(host: Host):
+    domain = await defined(host)
+    assert await host.backend.snapshots(domain.uuid) == ()
+    before = time.time()
+    await host.backend.snapshot_create(domain.uuid, "clean", "as installed <&> ü \ufffe")
+    (found,) = await host.backend.snapshots(domain.uuid)
+    assert (found.name, found.power) == ("clean", Power.STOPPED)
+    assert abs(found.created_at_ms / 1000 - before) < 120
+    await host.backend.snapshot_create(domain.uuid, "a", "")
+    assert await names(host, domain) == ["a", "clean"]
+    assert (await observed(host, domain)).state is DomainState.STOPPED
+
+
+async def test_what_was_written_since_is_gone_after_a_revert(host: Host):
+    domain = await defined(host)
+    host.write_disk(domain, b"old")
+    await host.backend.snapshot_create(domain.uuid, "clean", "")
+    host.write_disk(domain, b"new")
+    assert host.read_disk(domain, 3) == b"new"
+    await host.backend.snapshot_revert(domain.uuid, "clean")
+    assert host.read_disk(domain, 3) == b"old"
+    host.write_disk(domain, b"NEW")
+    await host.backend.snapshot_revert(domain.uuid, "clean")
+    assert host.read_disk(domain, 3) == b"old", "a snapshot can be reverted to again"
+    assert await names(host, domain) == ["clean"]
+
+
+async def test_a_guest_goes_on_from_its_memory(host: Host):
+    domain = await running(host)
+    first = await observed(host, domain)
+    await host.backend.snapshot_create(domain.uuid, "on", "")
+    assert (await observed(host, domain)).state is DomainState.RUNNING
+    assert (await observed(host, domain)).pid == first.pid, "it goes on after a snapshot"
+    (found,) = await host.backend.snapshots(domain.uuid)
+    assert found.power is Power.RUNNING
+    await host.backend.snapshot_revert(domain.uuid, "on")
+    now = await observed(host, domain)
+    assert now.state is DomainState.RUNNING
+    assert now.pid not in {None, first.pid}
+    await host.booted(domain, times=1)
+    await host.backend.destroy(domain.uuid)
+    await host.backend.snapshot_revert(domain.uuid, "on")
+    assert (await observed(host, domain)).state is DomainState.RUNNING
+    await host.booted(domain, times=1)
+
+
+async def test_a_guest_that_was_given_a_cpu_goes_on_from_its_memory(host: Host):
+    domain = await running(host, max_vcpus=3)
+    given = msgspec.structs.replace(domain, vcpus=2, revision=domain.revision + 1)
+    await host.backend.define(given)
+    await host.backend.update(given)
+    assert (await observed(host, domain)).vcpus == 2
+    await host.backend.snapshot_create(domain.uuid, "on", "")
+    for _ in range(2):
+        await host.backend.snapshot_revert(domain.uuid, "on")
+        found = await observed(host, domain)
+        assert (found.state, found.vcpus) == (DomainState.RUNNING, 2)
+        await host.booted(domain, times=1)
+    more = msgspec.structs.replace(given, vcpus=3, revision=given.revision + 1)
+    await host.backend.define(more)
+    await host.backend.update(more)
+    assert (await observed(host, domain)).vcpus == 3
+
+
+@pytest.mark.parametrize(
+    ("then", "run", "now"),
+    [
+        ("paused", None, DomainState.PAUSED),
+        ("paused", True, DomainState.RUNNING),
+        ("running", False, DomainState.PAUSED),
+    ],
+)
+async def test_a_guest_runs_or_stands_still_as_asked(
+    host: Host, then: str, run: bool | None, now: DomainState
+):
+    domain = await running(host)
+    if then == "paused":
+        await host.backend.pause(domain.uuid)
+    await host.backend.snapshot_create(domain.uuid, "s1", "")
+    assert (await observed(host, domain)).state.value == then
+    assert (await host.backend.snapshots(domain.uuid))[0].power.value == then
+    await host.backend.snapshot_revert(domain.uuid, "s1", run=run)
+    assert (await observed(host, domain)).state is now
+
+
+async def test_without_memory_a_running_guest_is_off_afterwards(host: Host):
+    domain = await defined(host)
+    await host.backend.snapshot_create(domain.uuid, "off", "")
+    await host.backend.start(domain.uuid)
+    await host.booted(domain)
+    await host.backend.snapshot_revert(domain.uuid, "off")
+    found = await observed(host, domain)
+    assert (found.state, found.pid, found.addresses) == (DomainState.STOPPED, None, ())
+    await host.backend.start(domain.uuid)
+    await host.booted(domain, times=2)
+
+
+async def test_the_definition_goes_back_and_comes_again(host: Host):
+    domain = await running(host, revision=3)
+    await host.backend.snapshot_create(domain.uuid, "on", "")
+    newer = msgspec.structs.replace(domain, vcpus=2, memory_mib=48, revision=4)
+    await host.backend.define(newer)
+    assert (await observed(host, domain)).revision == 4
+    await host.backend.snapshot_revert(domain.uuid, "on")
+    found = await observed(host, domain)
+    assert (found.revision, found.running_revision) == (3, 3)
+    await host.backend.define(newer)
+    found = await observed(host, domain)
+    assert (found.revision, found.running_revision) == (4, 3)
+    assert found.state is DomainState.RUNNING
+    assert await names(host, domain) == ["on"]
+
+
+async def test_a_disk_that_has_grown_is_as_long_as_it_was_and_grows_again(host: Host):
+    domain = await defined(host)
+    small = domain.overlay.size_bytes
+    await host.backend.snapshot_create(domain.uuid, "off", "")
+    await host.backend.grow_disk(domain.uuid, 2 * small)
+    await host.backend.start(domain.uuid)
+    await host.booted(domain)
+    await host.backend.snapshot_create(domain.uuid, "on", "")
+    await host.backend.grow_disk(domain.uuid, 4 * small)
+    assert (await observed(host, domain)).disk_bytes == 4 * small
+    for name, size in (("on", 2 * small), ("off", small)):
+        await host.backend.snapshot_revert(domain.uuid, name)
+        assert (await observed(host, domain)).disk_bytes == size
+        await host.backend.grow_disk(domain.uuid, 4 * small)
+        assert (await observed(host, domain)).disk_bytes == 4 * small
+
+
+async def test_deleting_one_leaves_the_others(host: Host):
+    domain = await defined(host)
+    host.write_disk(domain, b"one")
+    await host.backend.snapshot_create(domain.uuid, "s1", "")
+    host.write_disk(domain, b"two")
+    await host.backend.snapshot_create(domain.uuid, "s2", "")
+    await host.backend.start(domain.uuid)
+    await host.booted(domain)
+    await host.backend.snapshot_create(domain.uuid, "s3", "")
+    await host.backend.snapshot_delete(domain.uuid, "s1")
+    await host.backend.snapshot_delete(domain.uuid, "s3")
+    assert await names(host, domain) == ["s2"]
+    assert (await observed(host, domain)).state is DomainState.RUNNING
+    await host.backend.snapshot_revert(domain.uuid, "s2")
+    assert host.read_disk(domain, 3) == b"two"
+
+
+async def test_calls_may_be_repeated(host: Host):
+    domain = await defined(host)
+    host.write_disk(domain, b"old")
+    await host.backend.snapshot_create(domain.uuid, "s1", "")
+    (first,) = await host.backend.snapshots(domain.uuid)
+    host.write_disk(domain, b"new")
+    await host.backend.snapshot_create(domain.uuid, "s1", "again")
+    assert await host.backend.snapshots(domain.uuid) == (first,)
+    await host.backend.snapshot_revert(domain.uuid, "s1")
+    assert host.read_disk(domain, 3) == b"old", "it was not taken anew"
+    for _ in range(2):
+        await host.backend.snapshot_delete(domain.uuid, "s1")
+    assert await names(host, domain) == []
+
+
+async def test_what_does_not_exist(host: Host):
+    domain = await running(host)
+    before = await observed(host, domain)
+    with pytest.raises(BlixardError) as caught:
+        await host.backend.snapshot_revert(domain.uuid, "s1")
+    assert (caught.value.code, caught.value.field) == (Code.NOT_FOUND, "snapshot")
+    assert await observed(host, domain) == before
+    backend = host.backend
+    for call in (
+        backend.snapshots(NOBODY),
+        backend.snapshot_create(NOBODY, "s1", ""),
+        backend.snapshot_delete(NOBODY, "s1"),
+        backend.snapshot_revert(NOBODY, "s1"),
+        backend.revert_note(NOBODY, 1),
+    ):
+        with pytest.raises(BlixardError) as caught:
+            await call
+        assert caught.value.code is Code.NOT_FOUND
+    for name in ("", "../s1", "a/b", "a" * 64, "-s"):
+        with pytest.raises(BlixardError) as caught:
+            await backend.snapshot_create(domain.uuid, name, "")
+        assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "snapshot")
+
+
+async def test_a_note_stays_until_the_revert_takes_it_away(host: Host):
+    domain = await running(host)
+    await host.backend.snapshot_create(domain.uuid, "s1", "")
+    assert (await observed(host, domain)).reverting == 0
+    for _ in range(2):
+        await host.backend.revert_note(domain.uuid, 7)
+    await host.reopen()
+    found = await observed(host, domain)
+    assert (found.reverting, found.state, found.revision) == (7, DomainState.RUNNING, 1)
+    await host.backend.snapshot_revert(domain.uuid, "s1")
+    assert (await observed(host, domain)).reverting == 0
+    await host.backend.revert_note(domain.uuid, 8)
+    await host.backend.define(domain)
+    assert (await observed(host, domain)).reverting == 0
+
+
+async def test_snapshots_outlive_the_backend_and_go_with_the_domain(host: Host):
+    domain = await running(host)
+    await host.backend.snapshot_create(domain.uuid, "s1", "")
+    await host.reopen()
+    assert await names(host, domain) == ["s1"]
+    await host.backend.undefine(domain.uuid, domain.directory)
+    assert not Path(domain.directory).exists()
+    await host.backend.define(domain)
+    assert await names(host, domain) == []

@@ -1,0 +1,258 @@
+"""What every backend promises of volumes and discs, on each of them."""
+
+from __future__ import annotations
+
+import errno
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain, DomainState, Observation
+from blixard.model.errors import BlixardError, Code
+from tests.hypervisor.hosts import Host, LibvirtHost
+
+MIB = 2**20
+
+
+def changed(value: Any, **changes) -> Any:
+    return msgspec.structs.replace(value, **changes)
+
+
+def path_of(host: Host, name: str) -> str:
+    return str(host.root / "volumes" / f"{name}.qcow2")
+
+
+async def made(host: Host, *names: str) -> tuple[Disk, ...]:
+    for name in names:
+        await host.backend.create_volume(path_of(host, name), 8 * MIB)
+    return tuple(Disk(name=name, path=path_of(host, name)) for name in names)
+
+
+async def running(host: Host, **changes) -> Domain:
+    domain = host.domain(**changes)
+    await host.backend.define(domain)
+    await host.backend.start(domain.uuid)
+    await host.booted(domain)
+    return domain
+
+
+async def observed(host: Host, domain: Domain) -> Observation:
+    found = await host.backend.observe(domain.uuid)
+    assert found is not None
+    return found
+
+
+async def redefined(host: Host, domain: Domain, **changes) -> Domain:
+    """The next revision, defined and brought to the running guest."""
+    later = changed(domain, revision=domain.revision + 1, **changes)
+    await host.backend.define(later)
+    await host.backend.update(later)
+    return later
+
+
+def disc(host: Host, name: str) -> Cdrom:
+    image = host.root / name
+    image.write_bytes(name.encode().ljust(64 * 1024, b"\0"))
+    image.chmod(0o444)
+    return Cdrom(path=str(image))
+
+
+async def test_a_volume_is_made_once_grows_and_goes(host: Host):
+    path = path_of(host, "data")
+    assert await host.backend.volume_bytes(path) is None
+    await host.backend.create_volume(path, 8 * MIB)
+    assert await host.backend.volume_bytes(path) == 8 * MIB
+    assert Path(path).stat().st_mode & 0o777 == 0o600
+    assert Path(path).parent.stat().st_mode & 0o777 == 0o711
+    await host.backend.create_volume(path, 4 * MIB)
+    assert await host.backend.volume_bytes(path) == 8 * MIB, "what is there is left alone"
+    for _ in range(2):
+        await host.backend.grow_volume(path, 16 * MIB)
+        assert await host.backend.volume_bytes(path) == 16 * MIB
+    await host.backend.grow_volume(path, 12 * MIB)
+    assert await host.backend.volume_bytes(path) == 16 * MIB, "it never shrinks"
+    for _ in range(2):
+        await host.backend.remove_volume(path)
+        assert await host.backend.volume_bytes(path) is None
+    assert [*Path(path).parent.iterdir()] == []
+
+
+async def test_what_a_creation_cut_off_left_is_replaced_and_removed(host: Host):
+    path = Path(path_of(host, "data"))
+    path.parent.mkdir()
+    partial = path.with_name(path.name + ".partial")
+    partial.write_bytes(b"half")
+    await host.backend.create_volume(str(path), 8 * MIB)
+    assert [*path.parent.iterdir()] == [path]
+    partial.write_bytes(b"half")
+    await host.backend.remove_volume(str(path))
+    assert [*path.parent.iterdir()] == []
+
+
+async def test_a_file_that_is_no_volume_is_named(host: Host):
+    path = Path(path_of(host, "data"))
+    path.parent.mkdir()
+    path.write_bytes(b"nothing of ours")
+    for call in (
+        host.backend.volume_bytes(str(path)),
+        host.backend.grow_volume(str(path), 8 * MIB),
+    ):
+        with pytest.raises(BlixardError, match="data") as caught:
+            await call
+        assert caught.value.code is Code.FAILED_PRECONDITION
+    assert path.read_bytes() == b"nothing of ours"
+
+
+async def test_a_missing_volume_does_not_grow(host: Host):
+    with pytest.raises(BlixardError, match="missing") as caught:
+        await host.backend.grow_volume(path_of(host, "none"), 8 * MIB)
+    assert caught.value.code is Code.FAILED_PRECONDITION
+
+
+@pytest.mark.parametrize("path", ["relative", "/a/../b", "/a\nb"])
+async def test_a_path_that_is_none_is_refused(host: Host, path: str):
+    for call in (
+        host.backend.create_volume(path, MIB),
+        host.backend.volume_bytes(path),
+        host.backend.grow_volume(path, MIB),
+        host.backend.remove_volume(path),
+    ):
+        with pytest.raises(BlixardError) as caught:
+            await call
+        assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "path")
+
+
+async def test_a_guest_starts_with_its_volumes_and_its_disc(host: Host):
+    disks = await made(host, "data", "log")
+    domain = await running(host, disks=disks, cdrom=disc(host, "a.iso"))
+    assert await host.live_disks(domain) == [disk.path for disk in disks]
+    assert await host.live_disc(domain) == str(host.root / "a.iso")
+
+
+async def test_a_running_guest_gets_a_volume_and_a_disc_at_once(host: Host):
+    domain = await running(host)
+    before = await observed(host, domain)
+    disks = await made(host, "data", "log")
+    domain = await redefined(host, domain, disks=disks, cdrom=disc(host, "a.iso"))
+    assert await host.live_disks(domain) == [disk.path for disk in disks]
+    assert await host.live_disc(domain) == str(host.root / "a.iso")
+    await host.backend.update(domain)
+    after = await observed(host, domain)
+    assert (after.running_revision, after.pid) == (domain.revision, before.pid)
+    assert len(await host.live_disks(domain)) == 2, "an update repeated adds nothing"
+    domain = await redefined(host, domain, cdrom=disc(host, "b.iso"))
+    assert await host.live_disc(domain) == str(host.root / "b.iso")
+    domain = await redefined(host, domain, cdrom=None)
+    assert await host.live_disc(domain) == ""
+
+
+async def test_a_guest_that_does_not_let_go_is_told_of_and_keeps_its_volume(host: Host):
+    """The guests here have no operating system that would answer."""
+    disks = await made(host, "data", "log")
+    domain = await running(host, disks=disks)
+    later = changed(domain, revision=2, disks=disks[1:])
+    await host.backend.define(later)
+    told = False
+    for _ in range(2):
+        try:
+            await host.backend.update(later)
+        except BlixardError as error:
+            told = True
+            assert (error.code, "data" in error.message) == (Code.UNAVAILABLE, True)
+            assert "log" not in error.message
+    # QEMU takes a device at once from a slot that the firmware has not switched on.
+    assert told or isinstance(host, LibvirtHost)
+    left = disks if told else disks[1:]
+    assert sorted(await host.live_disks(domain)) == sorted(disk.path for disk in left)
+    seen = await observed(host, domain)
+    assert (seen.revision, seen.running_revision) == (2, 1 if told else 2)
+    await host.backend.destroy(domain.uuid)
+    await host.backend.start(domain.uuid)
+    assert await host.live_disks(domain) == [disks[1].path]
+    assert (await observed(host, domain)).running_revision == 2
+    assert await host.backend.volume_bytes(disks[0].path) == 8 * MIB, "its data stay"
+
+
+async def test_a_volume_grows_under_a_running_guest(host: Host):
+    (disk,) = await made(host, "data")
+    domain = await running(host, disks=(disk,))
+    for _ in range(2):
+        await host.backend.grow_volume(disk.path, 16 * MIB, domain.uuid)
+        assert await host.live_size(domain, disk) == 16 * MIB
+    assert await host.backend.volume_bytes(disk.path) == 16 * MIB
+
+
+async def test_a_volume_of_a_domain_that_is_off_or_lacks_it_grows(host: Host):
+    free, held = await made(host, "free", "held")
+    off = host.domain(disks=(held,))
+    await host.backend.define(off)
+    await host.backend.grow_volume(held.path, 16 * MIB, off.uuid)
+    on = await running(host)
+    await host.backend.grow_volume(free.path, 16 * MIB, on.uuid)
+    unknown = host.domain()
+    await host.backend.grow_volume(free.path, 24 * MIB, unknown.uuid)
+    assert await host.backend.volume_bytes(held.path) == 16 * MIB
+    assert await host.backend.volume_bytes(free.path) == 24 * MIB
+
+
+@pytest.mark.parametrize("damage", ["missing", "overwritten"])
+async def test_a_start_without_a_whole_volume_fails_and_says_so(host: Host, damage: str):
+    (disk,) = await made(host, "data")
+    domain = host.domain(disks=(disk,))
+    await host.backend.define(domain)
+    if damage == "missing":
+        Path(disk.path).unlink()
+    else:
+        Path(disk.path).write_bytes(b"\0" * 4096)
+    with pytest.raises(BlixardError, match=r"data\.qcow2") as caught:
+        await host.backend.start(domain.uuid)
+    assert caught.value.code is Code.FAILED_PRECONDITION
+    assert (await observed(host, domain)).state is DomainState.STOPPED
+
+
+async def test_undefining_keeps_the_volumes(host: Host):
+    (disk,) = await made(host, "data")
+    domain = await running(host, disks=(disk,))
+    await host.backend.undefine(domain.uuid, domain.directory)
+    assert await host.backend.volume_bytes(disk.path) == 8 * MIB
+
+
+@pytest.mark.parametrize(
+    ("field", "change"),
+    [
+        ("disks.0.name", {"disks": (Disk(name="a/b", path="/v/a"),)}),
+        ("disks.0.path", {"disks": (Disk(name="a", path="v/a"),)}),
+        ("disks", {"disks": tuple(Disk(name=f"a{n}", path=f"/v/{n}") for n in range(17))}),
+        ("disks", {"disks": (Disk(name="a", path="/v/a"), Disk(name="b", path="/v/a"))}),
+        ("disks", {"disks": (Disk(name="a", path="/v/a"), Disk(name="a", path="/v/b"))}),
+        ("cdrom.path", {"cdrom": Cdrom(path="a.iso")}),
+    ],
+)
+async def test_bad_values_are_refused(host: Host, field: str, change: dict[str, Any]):
+    with pytest.raises(BlixardError) as caught:
+        await host.backend.define(changed(host.domain(), **change))
+    assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, field)
+    assert await host.backend.observe_all() == ()
+
+
+async def test_a_disk_in_the_domains_own_directory_is_refused(host: Host):
+    """undefine() removes that directory whole."""
+    domain = host.domain()
+    inside = Disk(name="data", path=f"{domain.directory}/data.qcow2")
+    with pytest.raises(BlixardError) as caught:
+        await host.backend.define(changed(domain, disks=(inside,)))
+    assert caught.value.field == "disks.0.path"
+
+
+async def test_no_room_for_a_volume_is_told_and_leaves_nothing(host: Host, monkeypatch):
+    def full(*_: object) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    monkeypatch.setattr("blixard.hypervisor.host.files.fsync_path", full)
+    with pytest.raises(BlixardError) as caught:
+        await host.backend.create_volume(path_of(host, "data"), 8 * MIB)
+    assert caught.value.code is Code.RESOURCE_EXHAUSTED
+    monkeypatch.undo()
+    assert await host.backend.volume_bytes(path_of(host, "data")) is None

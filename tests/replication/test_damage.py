@@ -1,0 +1,183 @@
+"""Damage to a replica or to a VM's own disk, with the real loops of three hosts in one process."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from pathlib import Path
+
+import pytest
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.daemon.telemetry.gauges import update_standbys
+from blixard.model import command as c
+from blixard.model.standby import Protect, ReportStandbys
+from blixard.model.vm import Power, VmState
+from blixard.observability.metrics import Metrics
+from blixard.reconcile.replication import plan as standby_plan
+from blixard.replication import health
+from blixard.services.views import records as views
+from blixard.state.vm.disk_damage import known_damage
+from tests.replication.test_protecting import VOLUME, Guest, guest
+from tests.replication.test_recovering import runs, with_volume
+from tests.replication.test_verifying import flip_in
+
+__all__ = ["guest"]
+
+
+def replica_file(guest: Guest, pattern: str) -> Path:
+    (path,) = guest.hosts[guest.copy.node].layout.standby.glob(f"*/{pattern}")
+    return path
+
+
+async def merge(guest: Guest) -> None:
+    store = guest.hosts[guest.copy.node].standbys
+    async with store.opened(guest.uuid) as copy:
+        await store.load(copy)
+        await copy.merge()
+
+
+async def stop(guest: Guest) -> None:
+    guest.change(power=Power.STOPPED, stop_timeout_seconds=60)
+    await guest.until(lambda: standby_plan.is_current(guest.vm, guest.copy))
+
+
+def damaged_vms(guest: Guest) -> dict[str, float]:
+    metrics = Metrics(version="0", node="n1")
+    update_standbys(metrics, guest.hosts.state, "n1", 0)
+    (family,) = metrics.standbys.damaged.collect()
+    return {sample.labels["part"]: sample.value for sample in family.samples}
+
+
+def overwrite_header(path: Path, header: bytes = bytes(4)) -> None:
+    with path.open("r+b") as file:
+        file.write(header)
+
+
+async def test_a_replica_damaged_while_its_node_was_down_is_reported_kept_and_rebuilt(
+    guest: Guest,
+) -> None:
+    await stop(guest)
+    await merge(guest)
+    source, holder, good = guest.hosts["n1"], guest.hosts[guest.copy.node], guest.copy
+    await source.stop()
+    await holder.stop()
+    disk = replica_file(guest, "disk-*")
+    flip_in(disk, b"a" * 99)
+    await holder.start()
+    await guest.until(lambda: guest.copy.is_damaged)
+    seen = views.status(guest.vm, guest.hosts.state).protection
+    assert seen is not None
+    assert (seen.late, seen.taken_at_ms, seen.copies[0].damaged) == (True, 0, True)
+    assert (guest.vm.has_copy, disk.exists(), holder.damage_found.value) == (False, True, 1)
+    assert damaged_vms(guest) == {"disk": 0, "replica": 1}
+
+    guest.hosts.done(ReportStandbys(uuid=guest.uuid, epoch=0, standbys=(good,)))
+    await guest.until(lambda: guest.copy.is_damaged)
+
+    await source.start()
+    await guest.until(lambda: standby_plan.is_current(guest.vm, guest.copy))
+    assert await guest.recovered() == guest.disks()
+    assert not holder.standbys.damaged
+
+
+async def test_the_periodic_scrub_finds_a_flipped_bit(guest: Guest) -> None:
+    await merge(guest)
+    holder, disk = guest.hosts[guest.copy.node], replica_file(guest, "disk-*")
+    flip_in(disk, b"a" * 99)
+    record = health.read(disk.parent)
+    health.write(disk.parent, replace(record, verified_at=record.verified_at - 3600))
+    await guest.renew()
+    await asyncio.wait_for(holder.damage_found.reach(1), 30)
+    await guest.until(lambda: guest.copy.is_whole and not disk.exists())
+    assert await guest.recovered() == guest.disks()
+
+
+async def test_a_renewal_replaces_a_truncated_replica(guest: Guest) -> None:
+    await merge(guest)
+    os.truncate(replica_file(guest, "disk-*"), 4096)
+    await guest.renew()
+    assert guest.hosts[guest.copy.node].damage_found.value == 1
+    await guest.until(lambda: guest.copy.is_whole)
+    assert await guest.recovered() == guest.disks()
+
+
+async def test_a_failover_to_a_replica_with_a_flipped_bit_fails(guest: Guest) -> None:
+    await stop(guest)
+    await merge(guest)
+    holder = guest.hosts[guest.copy.node]
+    flip_in(replica_file(guest, "disk-*"), b"a" * 99)
+    body = c.RecoverVm(uuid=guest.uuid, expect_revision=guest.vm.revision, node=holder.name)
+    guest.hosts.done(body)
+    await guest.until(lambda: guest.vm.state is VmState.FAILED and guest.copy.is_damaged)
+    assert "has wrong data at byte 0" in guest.vm.report.message
+    assert not holder.layout.vm(guest.uuid).disk.exists()
+
+
+@pytest.mark.parametrize("level_13", [True, False])
+async def test_a_disk_damaged_in_a_crash_does_not_replace_the_replica(
+    guest: Guest, level_13: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if not level_13:
+        monkeypatch.setattr("blixard.reconcile.vm.disk_checks.INTEGRITY_LEVEL", c.FEATURE_LEVEL + 1)
+    await with_volume(guest)
+    source, good, checkpoint = guest.hosts["n1"], guest.disks(), guest.copy.checkpoint
+    volume = source.layout.volume(VOLUME.uuid)
+    overwrite_header(volume)
+    await source.backend.crash(guest.uuid)
+    await guest.until(lambda: guest.vm.state is VmState.FAILED)
+    await guest.renew()
+    guest.change(power=Power.RUNNING)
+    await guest.until(lambda: "blixard vm recover web1" in guest.vm.report.message)
+    assert (guest.copy.checkpoint, await guest.recovered()) == (checkpoint, good)
+    assert bool(known_damage(guest.vm)) is level_13
+
+
+async def test_a_failover_keeps_the_damaged_disk_and_replication_resumes(guest: Guest) -> None:
+    await with_volume(guest)
+    hosts, good = guest.hosts, guest.disks()
+    overwrite_header(hosts["n1"].layout.volume(VOLUME.uuid))
+    await hosts["n1"].backend.crash(guest.uuid)
+    await guest.until(lambda: known_damage(guest.vm))
+    assert views.status(guest.vm, hosts.state).disk_damage == "volume data has a damaged header"
+    assert views.volume(hosts.state.volumes["data"], guest.vm).state == "failed"
+    assert damaged_vms(guest) == {"disk": 1, "replica": 0}
+
+    hosts.done(
+        c.RecoverVm(uuid=guest.uuid, expect_revision=guest.vm.revision, node=guest.copy.node)
+    )
+    await runs(guest)
+    assert (guest.disks(), guest.vm.disk_damage) == (good, UNSET)
+    await guest.until(lambda: not any(old.awaited for old in hosts.state.old_disks.values()))
+    (old,) = hosts.state.old_disks.values()
+    assert Path(old.paths[-1]).read_bytes().startswith(bytes(4))
+    await guest.whole()
+
+
+async def test_only_a_start_of_the_repaired_vm_resumes_replication(guest: Guest) -> None:
+    await with_volume(guest)
+    disk, checkpoint = guest.hosts["n1"].layout.volume(VOLUME.uuid), guest.copy.checkpoint
+    overwrite_header(disk)
+    await guest.hosts["n1"].backend.crash(guest.uuid)
+    await guest.until(lambda: known_damage(guest.vm))
+    await guest.renew()
+    overwrite_header(disk, b"fake")
+    await guest.renew()
+    assert guest.copy.checkpoint == checkpoint
+    guest.change(power=Power.RUNNING)
+    await runs(guest)
+    await guest.renew()
+    assert guest.copy.checkpoint != checkpoint
+    assert not known_damage(guest.vm)
+
+
+async def test_the_damage_of_a_vm_without_replicas_is_reported_too(guest: Guest) -> None:
+    await with_volume(guest)
+    guest.change(spec={"protect": Protect()})
+    await guest.until(lambda: not guest.vm.standbys)
+    overwrite_header(guest.hosts["n1"].layout.volume(VOLUME.uuid))
+    await guest.hosts["n1"].backend.crash(guest.uuid)
+    await guest.until(lambda: known_damage(guest.vm))
+    guest.change(spec={"disks": ()})
+    assert not known_damage(guest.vm), "a detached volume is no longer the VM's"
