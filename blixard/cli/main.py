@@ -1,4 +1,4 @@
-"""The command's entry: what goes wrong on the way out becomes a line and an exit code."""
+"""Builds the command tree, and turns exceptions into error messages and exit codes."""
 
 from __future__ import annotations
 
@@ -11,65 +11,48 @@ from typing import Any
 import typer
 import typer.main
 
-from blixard.cli import (
-    audit,
-    backup_schedule,
-    balance,
-    cert,
-    cert_caller,
-    cluster,
-    cluster_join,
-    console,
-    encodings,
-    failures,
-    image,
-    members,
-    network,
-    node,
-    node_drain,
-    operation,
-    options,
-    placement,
-    platform,
-    policy,
-    quota,
-    token,
-    transport,
-    vm,
-    vm_adopt,
-    vm_archive,
-    vm_backup,
-    vm_clone,
-    vm_display,
-    vm_migrate,
-    vm_recovery,
-    vm_snapshot,
-    volume,
-)
+from blixard.cli.access import audit, client_cert, policy, quota, token
+from blixard.cli.backup import commands as vm_backup
+from blixard.cli.backup import schedule as backup_schedule
+from blixard.cli.base import encodings, failures, options
+from blixard.cli.base.failures import Failed, OutputLost, SomeFailed
+from blixard.cli.cluster import cert, members, node, placement, platform, transport
+from blixard.cli.cluster import join as cluster_join
+from blixard.cli.cluster import status as cluster
 from blixard.cli.doctor import command as doctor
-from blixard.cli.failures import Failed, OutputLost, SomeFailed
+from blixard.cli.guest import console
+from blixard.cli.images import commands as image
+from blixard.cli.migration import balance, operation
+from blixard.cli.migration import drain as node_drain
+from blixard.cli.migration import migrate as vm_migrate
+from blixard.cli.replication import failover
+from blixard.cli.vm import adopt, import_export, network, volume
+from blixard.cli.vm import clone as vm_clone
+from blixard.cli.vm import commands as vm
+from blixard.cli.vm import display as vm_display
+from blixard.cli.vm import snapshot as vm_snapshot
 
 
 @cache
 def build() -> Any:
-    """The command tree. Made once: the groups are the modules' own, and grow with each making."""
+    """Build the command tree. Cached, because each build would add to the modules' groups again."""
     app = typer.Typer(name="blixard", rich_markup_mode=None, callback=options.root)
     cluster.add_to(app)
     cluster_join.add_to(members.app)
     platform.add_to(members.app)
     balance.add_to(members.app)
     placement.add_to(members.app)
-    cert_caller.add_to(cert.app)
+    client_cert.add_to(cert.app)
     console.add_to(app)
     doctor.add_to(app)
     node_drain.add_to(node.app)
     vm_display.add_to(vm.app)
     vm_snapshot.add_to(vm.app)
     vm_migrate.add_to(vm.app)
-    vm_recovery.add_to(vm.app)
+    failover.add_to(vm.app)
     vm_clone.add_to(vm.app)
-    vm_archive.add_to(vm.app)
-    vm_adopt.add_to(vm.app)
+    import_export.add_to(vm.app)
+    adopt.add_to(vm.app)
     vm_backup.app.add_typer(backup_schedule.app, name="schedule")
     vm_backup.add_to(vm.app)
     app.add_typer(vm.app, name="vm")
@@ -97,8 +80,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         _complain(encodings.not_text(error), "")
         return failures.USAGE
     except OutputLost as lost:
-        # What is still buffered goes nowhere, so that the interpreter does not try again to
-        # write it at exit, and complain.
+        # Discard the buffered output, so that the interpreter does not try to flush it at exit and
+        # report another error.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         if isinstance(lost.error, BrokenPipeError):
             return failures.BROKEN_PIPE
@@ -121,7 +104,9 @@ def _run(arguments: Sequence[str] | None) -> int:
     except typer.TyperException as error:
         context = getattr(error, "ctx", None)
         hint = f"{context.command_path} --help" if context else "blixard --help"
-        _complain(error.format_message().replace("Value error, ", "", 1), hint)  # pydantic's words
+        _complain(
+            error.format_message().replace("Value error, ", "", 1), hint
+        )  # strip pydantic's prefix
         return error.exit_code
     except typer.Abort:
         _complain("aborted", "")

@@ -15,15 +15,15 @@ import pytest
 from blixard.client import Client
 from blixard.model.errors import BlixardError
 from blixard.model.vm import Power, Vm, VmSpec, VmState, VmStatus, WaitCondition
+from tests.hypervisor.hosts import BASE_BYTES, boot_sector
 from tests.support.daemon import AFTER_IMPORTS, DaemonProcess
 from tests.support.leftovers import remove_domains, virsh
-from tests.vm.hosts import BASE_BYTES, boot_sector
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 
 PATIENCE_SECONDS = 180.0
 # What is not announced is looked for each second here instead of each minute.
-OFTEN = AFTER_IMPORTS + "from blixard.reconcile import loop\nloop.LOOK_SECONDS = 1.0\n"
+OFTEN = AFTER_IMPORTS + "from blixard.reconcile.vm import loop\nloop.LOOK_SECONDS = 1.0\n"
 
 
 def panicking_boot_sector() -> bytes:
@@ -223,6 +223,8 @@ def test_a_guest_that_was_renamed_and_then_saved_goes_on(guest: Guest) -> None:
 def test_a_boot_that_virsh_does_takes_up_what_waited_for_one(guest: Guest) -> None:
     guest.client.update_vm(VmSpec(name=guest.name, memory_mib=48))
     guest.until(lambda one: one.reboot_required, "in want of a boot")
+    # The status says so before the node has written the new definition.
+    guest.until(lambda _: f">{48 * 1024}</memory>" in guest.definition, "redefined")
     guest.virsh("destroy")
     guest.virsh("start")
     guest.until(lambda one: one.state is VmState.RUNNING and not one.reboot_required, "booted")

@@ -1,4 +1,4 @@
-"""A dispatcher whose answers a test writes: the far side of a wire under test."""
+"""A dispatcher with scripted replies, for testing transports."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import Method
 from blixard.security.principal import Principal
-from blixard.services.call import Call
+from blixard.services.base.call import Call
 from tests.support.samples import sample
 
 TOKEN = "blx_right"
@@ -20,10 +20,10 @@ Stream = Callable[[Call], AsyncIterator[Value]]
 
 
 class ScriptedDispatcher:
-    """Implements blixard.services.call.Dispatcher.
+    """Implements blixard.services.base.call.Dispatcher.
 
-    Unscripted methods answer with a sample of their reply type (a stream with several), after
-    an upload's body has been read. `calls` has every call that came through.
+    An unscripted method reads any upload body and returns a sample of its reply type, or several
+    samples for a stream. `calls` records every call.
     """
 
     def __init__(self) -> None:

@@ -1,0 +1,68 @@
+"""Defines the exceptions that end a command, and the exit codes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from blixard.model.errors import BlixardError, Code
+
+OK = 0
+FAILED = 1
+USAGE = 2
+UNREACHABLE = 3
+DENIED = 4
+INTERRUPTED = 130  # 128 + SIGINT
+BROKEN_PIPE = 141  # 128 + SIGPIPE
+
+_EXITS = {
+    Code.UNAVAILABLE: UNREACHABLE,
+    Code.PERMISSION_DENIED: DENIED,
+    Code.UNAUTHENTICATED: DENIED,
+}
+_SETTINGS = {"endpoint", "token", "ca_file", "caller", "cert_file"}
+
+
+class Failed(Exception):
+    """An operational error that ends the command, with a hint that may be empty.
+
+    `code` is the exit code. It is derived from the error unless the command overrides it.
+    """
+
+    def __init__(self, error: BlixardError, hint: str, code: int | None = None) -> None:
+        super().__init__(str(error))
+        self.hint = hint
+        self.code = exit_code(error) if code is None else code
+
+
+class SomeFailed(Exception):
+    """The failures, keyed by name, of a command with several targets. The others succeeded."""
+
+    def __init__(self, failures: Mapping[str, Failed]) -> None:
+        super().__init__(", ".join(failures))
+        self.code = max(failed.code for failed in failures.values())
+        self._failures = failures
+
+    def messages(self) -> list[tuple[str, str]]:
+        """Return (message, hint) pairs. Identical failures, as when no daemon runs, are merged."""
+        alike: dict[tuple[str, str], list[str]] = {}
+        for name, failed in self._failures.items():
+            alike.setdefault((str(failed), failed.hint), []).append(name)
+        return [
+            (text if names[0] in text.split() else f"{', '.join(names)}: {text}", hint)
+            for (text, hint), names in alike.items()
+        ]
+
+
+class OutputLost(Exception):
+    """Standard output could not be written, because the pipe is closed or the disk is full."""
+
+    def __init__(self, error: OSError) -> None:
+        super().__init__(str(error))
+        self.error = error
+
+
+def exit_code(error: BlixardError) -> int:
+    """Return the exit code for an operational error."""
+    if error.code is Code.INVALID_ARGUMENT and error.field in _SETTINGS:
+        return USAGE
+    return _EXITS.get(error.code, FAILED)

@@ -1,0 +1,29 @@
+"""Imports aiohttp faster, by skipping setup that the CLI does not need."""
+
+from __future__ import annotations
+
+import importlib
+import os
+import sys
+
+_FILE = "SSL_CERT_FILE"
+
+
+def aiohttp() -> None:
+    """Import aiohttp without loading the host's CA certificates.
+
+    The import normally reads them twice, which takes a fifth of a command's run time. They serve
+    only calls without a TLS context, and the client always passes one. The environment is restored
+    afterwards, so other code and child processes still find the certificates.
+    """
+    if "aiohttp" in sys.modules:
+        return
+    before = os.environ.get(_FILE)
+    os.environ[_FILE] = os.devnull
+    try:
+        importlib.import_module("aiohttp")
+    finally:
+        if before is None:
+            del os.environ[_FILE]
+        else:
+            os.environ[_FILE] = before

@@ -1,0 +1,35 @@
+"""Writes bytes to standard output, and stays cancellable while the reader is slow."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import select
+import sys
+from typing import TextIO
+
+
+async def write(data: bytes, to: TextIO | None = None) -> None:
+    """Write all of `data` to the stream `to`, by default standard output.
+
+    :raises OSError: if the write fails.
+    """
+    fd = (to or sys.stdout).fileno()
+    rest = memoryview(data)
+    while rest:
+        await _writable(fd)
+        # A writable pipe guarantees space for only PIPE_BUF bytes, so a larger write could block.
+        rest = rest[os.write(fd, rest[: select.PIPE_BUF]) :]
+
+
+async def _writable(fd: int) -> None:
+    loop = asyncio.get_running_loop()
+    ready = asyncio.Event()
+    try:
+        loop.add_writer(fd, ready.set)
+    except PermissionError:
+        return  # epoll refuses regular files: they are always writable
+    try:
+        await ready.wait()
+    finally:
+        loop.remove_writer(fd)

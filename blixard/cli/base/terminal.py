@@ -1,0 +1,81 @@
+"""Puts the terminal in raw mode for a guest's console, and always restores it."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import sys
+import termios
+import tty
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import contextmanager
+
+ESCAPE = b"\x1d"  # Ctrl-], as in telnet, virsh and machinectl
+_READ_BYTES = 4096
+_ENDINGS = (signal.SIGTERM, signal.SIGHUP)
+
+
+def interactive() -> bool:
+    """Return whether both standard input and standard output are terminals."""
+    return sys.stdin.isatty() and sys.stdout.isatty()
+
+
+@contextmanager
+def raw(fd: int) -> Iterator[None]:
+    """Put the terminal in raw mode, so that keys pass through unchanged and raise no signals."""
+    before = termios.tcgetattr(fd)
+    try:
+        tty.setraw(fd, termios.TCSADRAIN)
+        yield
+    finally:
+        # Do not use TCSADRAIN: a terminal that is no longer read would never drain.
+        termios.tcsetattr(fd, termios.TCSANOW, before)
+
+
+@contextmanager
+def ended_by_signal() -> Iterator[list[int]]:
+    """Cancel the current task on SIGTERM or SIGHUP, so that it can clean up.
+
+    The yielded list receives the signal's number.
+    """
+    loop, task, got = asyncio.get_running_loop(), asyncio.current_task(), list[int]()
+
+    def end(number: int) -> None:
+        got.append(number)
+        if task is not None:
+            task.cancel()
+
+    for number in _ENDINGS:
+        loop.add_signal_handler(number, end, number)
+    try:
+        yield got
+    finally:
+        for number in _ENDINGS:
+            loop.remove_signal_handler(number)
+
+
+async def keys(fd: int, left: asyncio.Event) -> AsyncGenerator[bytes, None]:
+    """Yield typed input as it arrives. Set `left` on Ctrl-] or when the terminal closes."""
+    while True:
+        await _readable(fd)
+        try:
+            data = os.read(fd, _READ_BYTES)
+        except OSError:  # EIO: the terminal was hung up
+            data = b""
+        before, escaped, _ = data.partition(ESCAPE)
+        if before:
+            yield before
+        if escaped or not data:
+            left.set()
+            return
+
+
+async def _readable(fd: int) -> None:
+    loop = asyncio.get_running_loop()
+    ready = asyncio.Event()
+    loop.add_reader(fd, ready.set)
+    try:
+        await ready.wait()
+    finally:
+        loop.remove_reader(fd)

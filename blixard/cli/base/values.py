@@ -1,0 +1,133 @@
+"""Parses option values. The parsers raise typer.BadParameter for invalid input."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import TextIO, TypeVar
+from weakref import WeakSet
+
+import typer
+
+from blixard.config.text_files import TooLarge, read_stream, read_text
+from blixard.model import spelling
+from blixard.model.durations import parse_seconds
+from blixard.model.errors import BlixardError
+from blixard.model.saved_text import NotText
+from blixard.model.sizes import parse_mib
+from blixard.model.vm import DiskSpec
+
+T = TypeVar("T")
+
+MEMBER_PORT = 7002
+"""The default port of cluster.bind_address, at which members reach each other."""
+
+_read: WeakSet[TextIO] = WeakSet()
+"""Contains standard input once an option has read it. A second reader would get no data."""
+
+
+def size_mib(text: str) -> int:
+    """Parse a size option into MiB."""
+    return _refusing(parse_mib, text)
+
+
+def mib_per_second(text: str) -> int:
+    """Parse a rate option into MiB per second."""
+    return _refusing(spelling.rate, text)
+
+
+def seconds(text: str) -> int:
+    """Parse a duration option into seconds."""
+    return _refusing(parse_seconds, text)
+
+
+def text_file(path: str) -> str:
+    """Read the text file that an option names; ``-`` is standard input.
+
+    The file is read while arguments are parsed, because the event loop would prevent Ctrl-C from
+    interrupting a blocking read.
+
+    :raises typer.BadParameter: if the file is unreadable, too large, or not text.
+    """
+    name = "standard input" if path == "-" else path
+    try:
+        return _standard_input() if path == "-" else read_text(Path(path))
+    except OSError as error:
+        raise typer.BadParameter(f"{name}: {error.strerror}") from error
+    except (NotText, TooLarge) as error:
+        raise typer.BadParameter(f"{name}: {error}") from error
+
+
+def _standard_input() -> str:
+    if sys.stdin in _read:
+        raise typer.BadParameter("another option has read standard input: name a file")
+    _read.add(sys.stdin)
+    return read_stream(sys.stdin.buffer)
+
+
+def mapping(items: Sequence[str] | None, option: str) -> dict[str, str]:
+    """Parse repeated KEY=VALUE options. Reject a missing key or ``=``, and duplicate keys."""
+    found: dict[str, str] = {}
+    for item in items or ():
+        key, equals, value = item.partition("=")
+        if not key or not equals:
+            raise typer.BadParameter(f"{item!r} is not KEY=VALUE", param_hint=option)
+        if key in found:
+            raise typer.BadParameter(f"{key!r} is given twice", param_hint=option)
+        found[key] = value
+    return found
+
+
+def host_and_port(place: str) -> str:
+    """Normalize HOST:PORT, with an IPv6 address in brackets. Reject ambiguous input."""
+    return _refusing(spelling.bracketed, place)
+
+
+def with_port(place: str, known: str) -> str:
+    """Return the address with a port. The port defaults to that of the `known` address."""
+    host = host_and_port(place)
+    if host.endswith("]") or ":" not in host:
+        return f"{host}:{known.rpartition(':')[2] or MEMBER_PORT}"
+    return host
+
+
+def disks(items: Sequence[str] | None) -> tuple[DiskSpec, ...]:
+    """Parse repeated NAME[,size=SIZE][,read-only] options."""
+    return tuple(map(_disk, items or ()))
+
+
+def _disk(item: str) -> DiskSpec:
+    name, *rest = (word.strip() for word in item.split(","))
+    size, read_only = 0, False
+    for word in rest:
+        key, equals, value = word.partition("=")
+        if key.strip().lower() == "size" and equals:
+            size = size_mib(value)
+        elif word.lower() in {"read-only", "read_only", "readonly", "ro"}:
+            read_only = True
+        else:
+            raise typer.BadParameter(
+                f"{word!r} is neither size=SIZE nor read-only", param_hint="--volume"
+            )
+    return DiskSpec(volume=name, size_mib=size, read_only=read_only)
+
+
+def image_parts(reference: str) -> tuple[str, str]:
+    """Split NAME:VERSION. The version is required."""
+    name, _, version = reference.partition(":")
+    if not version:
+        raise typer.BadParameter(
+            f"{reference!r} has no version; blixard image list shows them",
+            param_hint="NAME:VERSION",
+        )
+    return name, version
+
+
+def _refusing(parse: Callable[[str], T], text: str) -> T:
+    try:
+        return parse(text)
+    except BlixardError as error:
+        raise typer.BadParameter(error.message) from error
+    except spelling.SpellingError as error:
+        raise typer.BadParameter(str(error)) from error
