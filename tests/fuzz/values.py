@@ -66,7 +66,7 @@ def valid_spec(rng: random.Random) -> VmSpec:
         description=_some(rng, _ONE_LINE),
         labels={f"k{at}": _some(rng, _ONE_LINE) for at in range(rng.choice((0, 1, 64)))},
         image="disk:1",
-        vcpus=rng.choice((1, 2, 511, 512)),
+        vcpus=rng.choice((1, 2, 254, 255)),
         memory_mib=rng.choice((32, 33, 1024, 16 * MIB)),
         disk_mib=rng.choice((1, 1024, 64 * MIB)),
         nics=tuple(

@@ -137,7 +137,7 @@ def test_rules_name_fields_that_exist() -> None:
         ("ListAuditEventsRequest", {"method": "VmService/StopVm"}, {"method": "Stop"}),
         ("CopyFromVmRequest", {"name": "a", "path": "/a/.b"}, {"path": "/a/.."}),
         ("VmSpecInput", {"name": "a", "memory_mib": 0}, {"name": "a", "memory_mib": -1}),
-        ("VmSpecInput", {"name": "a", "vcpus": 512}, {"name": "a", "vcpus": 513}),
+        ("VmSpecInput", {"name": "a", "vcpus": 255}, {"name": "a", "vcpus": 256}),
         ("VmSpecInput", {"name": "a", "image": "d:1"}, {"name": "a", "image": "d:"}),
         ("VmSpecInput", {"name": "a", "image": ""}, {"name": "a", "image": "sha256:00"}),
         ("VmSpecInput", {"name": "a", "nics": [{}] * 8}, {"name": "a", "nics": [{}] * 9}),
