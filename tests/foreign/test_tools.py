@@ -54,7 +54,8 @@ def test_promtool(run: Run, node: DaemonProcess, tmp_path: Path) -> None:
         shutil.copy(file, tmp_path)
     (tmp_path / "blixard.token").touch()
     (tmp_path / "prometheus.yml").write_text(re.findall(r"```yaml\n(.*?)```", METRICS, re.S)[0])
-    assert "12 rules found" in run("promtool check config prometheus.yml")
+    rules = ALERTS.read_text().count("- alert:")
+    assert f"{rules} rules found" in run("promtool check config prometheus.yml")
     assert "SUCCESS" in run(f"promtool test rules {CASES.name}")
 
 
