@@ -41,12 +41,12 @@ plant({owner}, {name!r}, {before})
 """
 
 STEPS = {
-    "nothing is copied yet": ("vm.copying", "DiskCopy", "step", True),
-    "half is copied": ("vm.copying", "DiskCopy", "step", False),
-    "all is copied": ("vm.copying", "DiskCopy", "finish", True),
-    "the copy has its name": ("vm.copying", "DiskCopy", "finish", False),
-    "the copy is noted": ("vm.fake", "FakeBackend", "_define", True),
-    "the clone is defined": ("vm.fake", "FakeBackend", "_define", False),
+    "nothing is copied yet": ("hypervisor.disks.copy", "DiskCopy", "step", True),
+    "half is copied": ("hypervisor.disks.copy", "DiskCopy", "step", False),
+    "all is copied": ("hypervisor.disks.copy", "DiskCopy", "finish", True),
+    "the copy has its name": ("hypervisor.disks.copy", "DiskCopy", "finish", False),
+    "the copy is noted": ("hypervisor.fake", "FakeBackend", "_define", True),
+    "the clone is defined": ("hypervisor.fake", "FakeBackend", "_define", False),
 }
 
 
@@ -130,7 +130,9 @@ async def test_a_rename_is_finished(daemons: Daemons, tmp_path: Path, before: bo
     await asyncio.to_thread(daemon.start)
     await a_source(daemon, tmp_path)
     await asyncio.to_thread(daemon.stop)
-    daemon.prelude = planted(tmp_path / "died", ("vm.fake", "FakeBackend", "_rename", before))
+    daemon.prelude = planted(
+        tmp_path / "died", ("hypervisor.fake", "FakeBackend", "_rename", before)
+    )
     await asyncio.to_thread(daemon.start)
     async with AsyncClient(daemon.endpoint) as client:
         await client.rename_vm("web1", "shop")
@@ -162,7 +164,9 @@ async def test_an_import_is_made_whole_or_leaves_nothing(
         await client.export_vm("web1", archive)
         recorded = stored(daemon)
     await asyncio.to_thread(daemon.stop)
-    daemon.prelude = planted(tmp_path / "died", ("images.upload", "Upload", "commit", before))
+    daemon.prelude = planted(
+        tmp_path / "died", ("images.importing.upload", "Upload", "commit", before)
+    )
     await asyncio.to_thread(daemon.start)
     async with AsyncClient(daemon.endpoint, retry=RetryPolicy(attempts=1)) as client:
         with pytest.raises(BlixardError):
@@ -185,7 +189,7 @@ async def test_an_export_that_is_killed_leaves_nothing(daemons: Daemons, tmp_pat
     await asyncio.to_thread(daemon.start)
     uuid, _ = await a_source(daemon, tmp_path)
     await asyncio.to_thread(daemon.stop)
-    daemon.prelude = planted(tmp_path / "died", ("images.verifying", "Rehash", "step", False))
+    daemon.prelude = planted(tmp_path / "died", ("images.blobs.verify", "Rehash", "step", False))
     await asyncio.to_thread(daemon.start)
     async with AsyncClient(daemon.endpoint, retry=RetryPolicy(attempts=1)) as client:
         with pytest.raises(BlixardError):

@@ -32,9 +32,9 @@ echo COUNTING
 """
 
 STEPS = {
-    "the guest is frozen": ("vm.libvirt", "backups", "_freeze", False),
-    "the job has begun": ("vm.libvirt", "backups", "_thaw", True),
-    "the guest is thawed": ("vm.libvirt", "backups", "progress", True),
+    "the guest is frozen": ("hypervisor.libvirt.checkpoints", "backup_job", "_freeze", False),
+    "the job has begun": ("hypervisor.libvirt.checkpoints", "backup_job", "_thaw", True),
+    "the guest is thawed": ("hypervisor.libvirt.checkpoints", "backup_job", "progress", True),
     "the volumes have their names": ("vm", "rewriting", "thin", True),
     "all disks have their names": ("vm", "rewriting", "thin", False),
 }

@@ -176,7 +176,9 @@ class LibvirtRoad(Road):
     def cut(self) -> None:
         """End what is carried, at both ends."""
         for writer in self._open:
-            writer.transport.abort()
+            # Python 3.11.2 fails to abort a transport that has closed after flushing its buffer.
+            if not writer.is_closing() or writer.transport.get_write_buffer_size():
+                writer.transport.abort()
         self._open.clear()
 
     async def close(self) -> None:

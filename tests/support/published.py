@@ -71,7 +71,13 @@ ROWS = (
         "rootfs.tar.gz",
         "mkdir root; touch root/{1..300}; tar -czf rootfs.tar.gz disk.qcow2 --sort=name root",
     ),
-    Row("LUKS", "disk.luks", f"{_TO} luks {_SECRET} -o key-secret=key,iter-time=1 disk.luks"),
+    Row(
+        "LUKS",
+        "disk.luks",
+        # qemu-img fails if its first benchmark of the key derivation ends within one clock tick.
+        f"for _ in {{1..50}}; do {_TO} luks {_SECRET} -o key-secret=key,iter-time=1 disk.luks "
+        "&& made=yes && break; done; test $made",
+    ),
     Row(
         "qcow2, encrypted",
         "secret.qcow2",
