@@ -38,7 +38,8 @@ def zone_name(text: str) -> str:
         return by_place[0]
     if not known:
         raise SpellingError("this node knows no time zones but UTC: install tzdata there")
-    near = by_place or [known[key] for key in get_close_matches(given, known, n=1, cutoff=0.8)]
+    places = [key for key in known if "/" in key]  # EST is no good guess for CEST
+    near = by_place or [known[key] for key in get_close_matches(given, places, n=1, cutoff=0.8)]
     raise SpellingError(
         f"{shown(text)} is not the name of one time zone, which also says when summer time is: "
         f"write it like {' or '.join(near) or 'Europe/Berlin, America/New_York or UTC'}"

@@ -35,8 +35,8 @@ STEPS = {
     "the guest is frozen": ("hypervisor.libvirt.checkpoints", "backup_job", "_freeze", False),
     "the job has begun": ("hypervisor.libvirt.checkpoints", "backup_job", "_thaw", True),
     "the guest is thawed": ("hypervisor.libvirt.checkpoints", "backup_job", "progress", True),
-    "the volumes have their names": ("vm", "rewriting", "thin", True),
-    "all disks have their names": ("vm", "rewriting", "thin", False),
+    "the volumes have their names": ("hypervisor.disks", "rewrite", "thin", True),
+    "all disks have their names": ("hypervisor.disks", "rewrite", "thin", False),
 }
 
 

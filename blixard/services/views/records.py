@@ -251,7 +251,7 @@ def volume(record: VolumeRecord, holder: VmRecord | None) -> Volume:
         size_mib=record.size_mib,
         seen_mib=record.report.size_mib,
         state=VolumeState.FAILED if damage else record.state,
-        message=damage or record.report.message,
+        message="; ".join(filter(None, (damage, record.report.message))),
         attached_to="" if holder is None else holder.name,
         revision=record.revision,
         created_at_ms=record.created_at_ms,
