@@ -87,7 +87,8 @@ def test_a_playbook_sends_what_the_command_would_and_shows_no_password(
     }
     (module,) = (file.read_text() for file in kept.rglob("AnsiballZ_*"))
     assert "$6$rounds" in module
-    assert "hush" not in module + done.stdout + done.stderr
+    # With its space: the module is base64, in which four letters occur by chance.
+    assert "hush hush" not in module + done.stdout + done.stderr
     assert "$6$rounds" not in done.stdout + done.stderr
 
 
