@@ -103,6 +103,7 @@ class _Listing:
         self._matches = partial(_matches, request)
         self._tables: tuple[object, ...] = ()
         self._due: dict[tuple[str, str], Want] = {}
+        self._due_before: set[str] = set()
         self._looks = 0
         self._answers: dict[str, tuple[r.ImageTransfer, ...] | None] = {}
 
@@ -134,7 +135,10 @@ class _Listing:
 
     async def _answered(self, nodes: list[str]) -> dict[str, tuple[r.ImageTransfer, ...] | None]:
         """Return the transfers to each node; None for a node that does not respond."""
-        busy = {self._core.node, *(node for node, _ in self._due)}
+        due = {node for node, _ in self._due}
+        # A transfer that was pending at the last poll may have started and finished since.
+        busy = {self._core.node, *due, *self._due_before}
+        self._due_before = due
         busy.update(name for name, transfers in self._answers.items() if transfers)
         asked = nodes if self._looks % ALL_EVERY == 0 else [name for name in nodes if name in busy]
         self._looks += 1
