@@ -124,6 +124,7 @@ async def test_snapshots_and_proposals_do_not_disturb_each_other(cluster: Cluste
         while not writers.done():
             await asyncio.gather(*(member.engine.snapshot() for member in members))
         await writers
+        await members[0].engine.read_index()  # it may not have applied the others' last entries
         before = members[0].machine.entries
         assert len(before) == 50 * len(members)
     async with cluster.running() as members:
