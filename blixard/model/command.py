@@ -35,7 +35,7 @@ from blixard.model.vm_recovery import (
 )
 from blixard.model.volume import VolumeRecord, VolumeReport
 
-FEATURE_LEVEL = 13
+FEATURE_LEVEL = 14
 """The newest feature level that this version supports. A level's rules never change."""
 MEMBERS_LEVEL = 3
 """Feature level from which the state records cluster membership and its own level."""
@@ -109,6 +109,8 @@ INTEGRITY_LEVEL = 13
 """Feature level from which the state records damaged disks, replicas and backups, and the leader
 enforces deadlines on operations.
 """
+REASONS_LEVEL = 14
+"""Feature level from which a stored refusal has a reason; see `blixard.state.legacy_messages`."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):

@@ -1,8 +1,9 @@
 """Defines the only error type that crosses layers.
 
-Programs decide what to do from the code; the message is for people. Each transport has one table
-that maps the codes to its own status (HTTP status, gRPC status code). Third-party exceptions
-(libvirtError, a driver's OSError) never leave the package in which they were raised.
+Programs decide what to do from the code, the field and the reason. The message is for people, and
+its wording may change. Each transport has one table that maps the codes to its own status (HTTP
+status, gRPC status code). Third-party exceptions (libvirtError, a driver's OSError) never leave the
+package in which they were raised.
 """
 
 from __future__ import annotations
@@ -27,6 +28,33 @@ class Code(StrEnum):
     INTERNAL = "internal"  # a bug: report it
 
 
+class Reason(StrEnum):
+    """The cause of an error whose code and field do not identify it.
+
+    A value never changes its meaning. Later versions add values, so expect unknown ones.
+    """
+
+    NOT_READY = "not_ready"  # the daemon is starting or shutting down
+    BAD_CERTIFICATE = "bad_certificate"  # the TLS handshake failed on a certificate
+    ROLE_REQUIRED = "role_required"  # the caller's role does not include the action
+    POLICY_FORBIDS = "policy_forbids"  # a policy forbids the action
+    NAME_IN_USE = "name_in_use"  # a VM or volume has that name
+    NAME_UNAVAILABLE = "name_unavailable"  # a resource that the caller cannot see has that name
+    OPERATION_NOT_FOUND = "operation_not_found"
+    SCHEDULE_NOT_FOUND = "schedule_not_found"
+    OLD_DISK_NOT_FOUND = "old_disk_not_found"
+    OPERATION_IN_PROGRESS = "operation_in_progress"  # another drain or rebalance must end first
+    VM_MIGRATING = "vm_migrating"  # the VM's migration must end first
+    VM_MIGRATED = "vm_migrated"  # the VM left the node during a call into its guest
+    EXEC_INTERRUPTED = "exec_interrupted"  # the same, and the program may still be running
+    VM_NOT_STOPPED = "vm_not_stopped"  # the VM must be stopped first
+    NODE_FULL = "node_full"  # the node lacks memory, virtual CPUs or disk space
+    NODE_HAS_VMS = "node_has_vms"  # removing the node would lose VMs
+    FORCE_REQUIRED = "force_required"  # only an advisory check failed, which `force` overrides
+    OFFLINE_ONLY = "offline_only"  # the VM cannot be migrated live
+    FENCING_REQUIRED = "fencing_required"  # the caller must confirm that the host is off
+
+
 class BlixardError(Exception):
     """An operational error with a code, a human-readable message and the field it concerns.
 
@@ -34,6 +62,7 @@ class BlixardError(Exception):
     :param message: one sentence that names the wrong value and what is valid; never a secret.
     :param field: dotted path of the request field, for example ``spec.vcpus``.
     :param retry_after: seconds to wait before a retry, or None.
+    :param reason: a value of `Reason`, or ''.
     """
 
     def __init__(
@@ -43,12 +72,14 @@ class BlixardError(Exception):
         *,
         field: str = "",
         retry_after: float | None = None,
+        reason: str = "",
     ) -> None:
         super().__init__(message)
         self.code = code
         self.message = message
         self.field = field
         self.retry_after = retry_after
+        self.reason = str(reason)
 
     def __str__(self) -> str:
         return f"{self.field}: {self.message}" if self.field else self.message

@@ -424,7 +424,7 @@ class Outcome(Value, frozen=True):
     """The result of applying a command. `code` is None on success.
 
     `key` identifies the affected record. `memo` is data that the proposer attached to the command,
-    so that a retried request gets the same reply as the first.
+    so that a retried request gets the same reply as the first. `reason` is a `Reason` of a refusal.
     """
 
     code: Code | None = None
@@ -432,6 +432,7 @@ class Outcome(Value, frozen=True):
     field: str = ""
     key: str = ""
     memo: bytes = b""
+    reason: str | UnsetType = UNSET
 
 
 class ResultRecord(Value, frozen=True):

@@ -22,7 +22,8 @@ from blixard.state.placement import capacity, cordons
 from blixard.state.results import advanced, may_be_forgotten, recorded, with_result
 
 _NO_MEMBER = Outcome(
-    code=Code.UNAVAILABLE, message="this node is no member of the cluster: ask another one"
+    code=Code.UNAVAILABLE,
+    message="this node is not a member of the cluster: send the request to another node",
 )
 """The outcome for a removed node. Not stored, so that the request can be retried on another
 node.
@@ -31,8 +32,10 @@ node.
 
 _FORGOTTEN = Outcome(
     code=Code.FAILED_PRECONDITION,
-    message="results of ids as old as this one are forgotten, for a clock has run ahead: whether "
-    "it was carried out is not known any more; look, and draw a new id",
+    message=(
+        "the result of this request ID is no longer stored, because a clock ran ahead: check "
+        "whether the change was applied, then retry with a new request ID"
+    ),
     field="request_id",
 )
 
@@ -55,8 +58,8 @@ def apply(state: ClusterState, command: c.Command) -> Applied:
     """
     if command.level > c.FEATURE_LEVEL:
         raise UnknownLevel(
-            f"the log holds a command of feature level {command.level}; this version knows "
-            f"{c.FEATURE_LEVEL}: install the version that the other nodes run"
+            f"the log contains a command of feature level {command.level}, and this version "
+            f"supports level {c.FEATURE_LEVEL}: install the version that the other nodes run"
         )
     state = advanced(state, command)
     if command.request_id:

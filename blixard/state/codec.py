@@ -184,10 +184,15 @@ def decode(data: bytes) -> ClusterState:
     """
     snapshot = _out_of_pieces(data)
     if snapshot.format != FORMAT:
-        raise ValueError(f"snapshot format {snapshot.format} is not {FORMAT}: a newer version's")
+        raise ValueError(
+            f"snapshot format {snapshot.format} is from a newer version; this version reads "
+            f"format {FORMAT}"
+        )
     level = LEVEL_BEFORE_MEMBERS if snapshot.level is UNSET else snapshot.level
     if level > FEATURE_LEVEL:
-        raise ValueError(f"feature level {level} is unknown: this version knows {FEATURE_LEVEL}")
+        raise ValueError(
+            f"feature level {level} is not supported: this version supports level {FEATURE_LEVEL}"
+        )
     state = ClusterState(
         cluster_id=snapshot.cluster_id,
         result_window_ms=snapshot.result_window_ms,
@@ -231,11 +236,13 @@ def _out_of_pieces(data: bytes) -> Snapshot:
         elif (decoder := _decoders.get(name)) is not None:
             fields[name] = decoder.decode(encoded)
         else:
-            raise ValueError(f"a snapshot has no table {name!r} in this version")
+            raise ValueError(
+                f"the snapshot has a table {name!r} that this version does not support"
+            )
     try:
         return Snapshot(**fields)
     except TypeError as error:
-        raise ValueError(f"the snapshot is not whole: {error}") from error
+        raise ValueError(f"the snapshot is incomplete: {error}") from error
 
 
 def digest(state: ClusterState) -> str:

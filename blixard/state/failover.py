@@ -22,6 +22,7 @@ from blixard.model.vm import DiskSpec, Power, VmState
 from blixard.model.vm_recovery import FinishRecovery, RecoverVm, RecoveryRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes import node_load
+from blixard.state.legacy_messages import stored_message
 from blixard.state.liveness import why_unknown
 from blixard.state.migration import operations
 from blixard.state.outcome import Refused
@@ -39,14 +40,14 @@ def recover(state: ClusterState, command: c.Command, body: RecoverVm) -> Step:
     """Fail a VM over to a replica, if the VM has not changed since the proposer's decision."""
     vm = permits.known(state, body.uuid)
     if vm.revision != body.expect_revision:
-        raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
+        raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     if body.host_is_off and not why_unknown(state, vm.node):
-        raise Refused(Code.CONFLICT, f"node {vm.node} answers")
+        raise Refused(Code.CONFLICT, f"node {vm.node} is reachable")
     if reason := why_not_recovered(state, vm, host_is_off=body.host_is_off):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
     replica = vm.standby_on(body.node)
     if replica is None or not replica.is_whole or replica.node == vm.node:
-        raise Refused(Code.CONFLICT, f"node {body.node} has no whole copy of VM {vm.name}")
+        raise Refused(Code.CONFLICT, f"node {body.node} has no complete replica of VM {vm.name}")
     overrides_cordon = body.forced and command.level >= c.INTEGRITY_LEVEL
     cordoned = "" if overrides_cordon else why_cordoned(state, body.node)
     if reason := why_unknown(state, body.node) or cordoned:
@@ -80,9 +81,9 @@ def why_resolve_instead(state: ClusterState, vm: VmRecord) -> str:
         and not why_unknown(state, migration.target)
     ):
         return (
-            f"node {migration.target} has VM {vm.name} whole, from a move that it waits to finish: "
-            f"blixard operation resolve {migration.id} --host-is-off lets it go on, and loses "
-            "nothing"
+            f"node {migration.target} has a complete copy of VM {vm.name} from an unfinished "
+            f"migration: blixard operation resolve {migration.id} --host-is-off finishes the "
+            "migration without data loss"
         )
     return ""
 
@@ -152,7 +153,10 @@ def as_recovered(state: ClusterState, vm: VmRecord, copy: StandbyRecord, power: 
         power_generation=vm.power_generation + 1,
         revision=vm.revision + 1,
         config_revision=vm.config_revision + 1,
-        report=VmReport(message="its copy becomes its disk", power_generation=vm.power_generation),
+        report=VmReport(
+            message=stored_message(state.level, "promoting the replica to the VM's disk"),
+            power_generation=vm.power_generation,
+        ),
         reboot_revision=UNSET,
         action=UNSET,
         snapshots=UNSET,
@@ -181,7 +185,7 @@ def _with_recovered(
 ) -> ClusterState:
     """Transfer the VM, its replicated volumes and the run permit to the replica's node."""
     names = [disk.volume for disk in _replicated_disks(state, vm, copy)]
-    state = fenced(state, vm, names, f"VM {vm.name} was recovered from its copy")
+    state = fenced(state, vm, names, f"VM {vm.name} failed over to its replica")
     new = as_recovered(state, state.vms[vm.uuid], copy, power)
     return vm_table.put(_with_volumes(state, names, copy.node), addresses.arrived(state, new))
 
@@ -222,7 +226,9 @@ def finish(state: ClusterState, command: c.Command, body: FinishRecovery) -> Ste
     """Record that the replica was promoted to the VM's disks, so that the guest may start."""
     vm = permits.known(state, body.uuid)
     if vm.recovery is UNSET or not vm.recovering or body.epoch != vm.permit_epoch:
-        raise Refused(Code.CONFLICT, f"VM {vm.name} does not wait for that copy")
+        raise Refused(
+            Code.CONFLICT, f"VM {vm.name} is not waiting for the promotion of that replica"
+        )
     done = replace(vm.recovery, copy_at_ms=body.copy_at_ms)
     state = _with_volumes(state, [disk.volume for disk in vm.spec.disks], vm.node)
     new = replace(standbys.without(vm, vm.node), recovery=done, revision=vm.revision + 1)

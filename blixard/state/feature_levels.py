@@ -12,8 +12,8 @@ from blixard.state.outcome import Refused
 from blixard.state.placement import capacity
 
 _BROUGHT = {
-    c.TENANTS_LEVEL: "know of tenants, quotas and policies",
-    c.PLACING_LEVEL: "can keep copies of images",
+    c.TENANTS_LEVEL: "support tenants, quotas and policies",
+    c.PLACING_LEVEL: "support image replicas",
 }
 """Message fragments that describe what each level adds."""
 
@@ -36,8 +36,8 @@ def why_not_yet(state: ClusterState, level: int) -> str:
     """Return why commands of a feature level cannot be proposed yet, or '' if it is active."""
     if state.level >= level:
         return ""
-    lacking = _BROUGHT.get(level, f"know feature level {level}")
-    return f"not all members {lacking}: install this version on each of them first"
+    lacking = _BROUGHT.get(level, f"support feature level {level}")
+    return f"not all nodes {lacking}: install this version on each node first"
 
 
 def activate(
@@ -50,8 +50,8 @@ def activate(
         behind = [name for name in state.members if known_to(state, name) < body.level]
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"feature level {body.level} is unknown to {', '.join(sorted(behind)) or 'this node'}: "
-            "install a newer version there",
+            f"feature level {body.level} is not supported by "
+            f"{', '.join(sorted(behind)) or 'this node'}: install a newer version there",
             field="level",
         )
     if state.level < c.PLACEMENT_LEVEL <= body.level:

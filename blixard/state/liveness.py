@@ -35,4 +35,4 @@ def why_unknown(state: ClusterState, node: str) -> str:
     if not (since := silent_since(state, node)):
         return ""
     moment = datetime.fromtimestamp(since / 1000, UTC)
-    return f"node {node} has not answered since {moment:%Y-%m-%d %H:%M:%S} UTC"
+    return f"node {node} has been unreachable since {moment:%Y-%m-%d %H:%M:%S} UTC"

@@ -19,6 +19,7 @@ from blixard.model.errors import Code
 from blixard.model.record import Outcome, ResultRecord
 from blixard.model.request_id import issued_at_ms
 from blixard.state.cluster import ClusterState
+from blixard.state.legacy_messages import stored_outcome
 
 EVICTIONS_FROM_LEVEL = 2
 """The feature level from which the state records the time up to which results were evicted."""
@@ -40,7 +41,9 @@ def recorded(state: ClusterState, request_id: str, digest: str) -> Outcome | Non
     if result.digest != digest:
         return Outcome(
             code=Code.INVALID_ARGUMENT,
-            message=f"{request_id} was used for another request: draw a new id for each",
+            message=(
+                f"{request_id} was used for a different request: generate a new ID for each request"
+            ),
             field="request_id",
         )
     return result.outcome
@@ -52,7 +55,7 @@ def with_result(state: ClusterState, command: c.Command, outcome: Outcome) -> Cl
         request_id=command.request_id,
         digest=command.digest,
         at_ms=state.clock_ms,
-        outcome=outcome,
+        outcome=stored_outcome(command.level, outcome),
         age_ms=state.age_ms if _ages(state, command) else UNSET,
     )
     return replace(

@@ -23,7 +23,7 @@ def put(state: ClusterState, command: c.Command, body: c.PutPolicy) -> Step:
     if policy.name not in state.policies and len(state.policies) >= POLICIES_MAX:
         raise Refused(
             Code.RESOURCE_EXHAUSTED,
-            f"there are {POLICIES_MAX} policies, and no more can be kept: put several into one",
+            f"the limit of {POLICIES_MAX} policies is reached: combine several policies into one",
             field="name",
         )
     return replace(state, policies=state.policies.insert(policy.name, policy)), policy.name

@@ -42,7 +42,9 @@ def put(state: ClusterState, command: c.Command, body: c.PutQuota) -> Step:
     """Set a tenant's limits."""
     tenant = body.quota.tenant
     if tenant not in state.quotas and len(state.quotas) >= QUOTAS_MAX:
-        raise Refused(Code.RESOURCE_EXHAUSTED, f"{QUOTAS_MAX} tenants have quotas: no more can")
+        raise Refused(
+            Code.RESOURCE_EXHAUSTED, f"the limit of {QUOTAS_MAX} tenants with quotas is reached"
+        )
     return replace(state, quotas=state.quotas.insert(tenant, body.quota)), tenant
 
 
@@ -132,8 +134,8 @@ def check(state: ClusterState, body: c.Body, level: int) -> None:
                 field = "spec.protect"
             raise Refused(
                 Code.RESOURCE_EXHAUSTED,
-                f"quota {name} of tenant {tenant} is {limit}: {getattr(have, name)} used, "
-                f"{more} more asked",
+                f"quota {name} of tenant {tenant} is {limit}: {getattr(have, name)} used, {more} "
+                "more requested",
                 field=field,
             )
 

@@ -22,7 +22,9 @@ def create(
     """Add a token. IDs are random, so an existing ID belongs to another token."""
     token = body.token
     if token.id in state.tokens:
-        raise Refused(Code.ALREADY_EXISTS, f"token {token.id} exists: draw another id", field="id")
+        raise Refused(
+            Code.ALREADY_EXISTS, f"token {token.id} already exists: generate another ID", field="id"
+        )
     others = list(state.tokens.values())  # Iterate only once: it is the most expensive step.
     if command.level >= c.TOKEN_NAMES_LEVEL:
         check_name(others, token.name, state.clock_ms)
@@ -43,7 +45,8 @@ def check_name(tokens: Iterable[TokenRecord], name: str, now_ms: int) -> None:
         ):
             raise Refused(
                 Code.ALREADY_EXISTS,
-                f"token {other.id} is called {name}: take another name, or revoke that one first",
+                f"token {other.id} is already named {name}: choose another name, or revoke that "
+                "token first",
                 field="name",
             )
 

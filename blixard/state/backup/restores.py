@@ -6,7 +6,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model import command as c
-from blixard.model.errors import Code
+from blixard.model.errors import Code, Reason
 from blixard.model.record import Restoring, VmRecord, VmReport
 from blixard.model.vm_backup_commands import NoteVmBackups, VmRestored
 from blixard.state import failover
@@ -25,14 +25,19 @@ def why_not_replaced(state: ClusterState, vm: VmRecord) -> str:
     if reason := permits.why_busy(state, vm) or clones.why_left_alone(state, vm):
         return reason
     if vm.state not in clones.OFF or vm.clone_of is not UNSET:
-        return f"VM {vm.name} is {vm.state}: it has to be stopped to get other disks"
+        return f"VM {vm.name} is {vm.state}: stop the VM before replacing its disks"
     if vm.kept_snapshots:
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
         return (
-            f"VM {vm.name} has the snapshots {names}, which would go with its disks: delete them "
-            "first, or restore it under another name"
+            f"VM {vm.name} has the snapshots {names}, which would be lost with its disks: delete "
+            "them first, or restore the VM under another name"
         )
     return ""
+
+
+def replace_reason(vm: VmRecord) -> str:
+    """Return the error reason that belongs to the message of `why_not_replaced`, or ''."""
+    return permits.busy_reason(vm) or ("" if vm.state in clones.OFF else Reason.VM_NOT_STOPPED)
 
 
 def why_not_taken_over(state: ClusterState, vm: VmRecord, node: str) -> str:
@@ -42,7 +47,7 @@ def why_not_taken_over(state: ClusterState, vm: VmRecord, node: str) -> str:
     more, and keeps the disks as old disks.
     """
     if not why_unknown(state, vm.node):
-        return f"node {vm.node} answers: its host is not off"
+        return f"node {vm.node} is reachable, so its host is not off"
     if reason := failover.why_resolve_instead(state, vm):
         return reason
     operation = left_there(state, vm.uuid, node)
@@ -85,9 +90,9 @@ def make_way(state: ClusterState, body: c.ImportVm) -> ClusterState:
     if how.host_is_off is True:
         return _taken_over(state, old, body, how)
     if old is None or (old.revision, old.node) != (how.revision, body.vm.node):
-        raise Refused(Code.CONFLICT, f"VM {body.vm.name} changed meanwhile")
+        raise Refused(Code.CONFLICT, f"VM {body.vm.name} was changed concurrently")
     if reason := why_not_replaced(state, old):
-        raise Refused(Code.FAILED_PRECONDITION, reason, field="replace")
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="replace", reason=replace_reason(old))
     return without(state, old, how.volumes)
 
 
@@ -96,7 +101,7 @@ def _taken_over(
 ) -> ClusterState:
     """As `make_way`, for a VM on another node: that node is fenced as in a failover."""
     if old is None or old.revision != how.revision or old.node == body.vm.node:
-        raise Refused(Code.CONFLICT, f"VM {body.vm.name} changed meanwhile")
+        raise Refused(Code.CONFLICT, f"VM {body.vm.name} was changed concurrently")
     if reason := why_not_taken_over(state, old, body.vm.node):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="replace")
     names = [d.volume for d in old.spec.disks if state.volumes[d.volume].uuid in how.volumes]

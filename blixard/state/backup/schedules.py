@@ -58,7 +58,7 @@ def put(state: ClusterState, command: c.Command, body: PutSchedule) -> Step:
     if sum(other.tenant == body.tenant for other in others) >= SCHEDULES_MAX:
         raise Refused(
             Code.RESOURCE_EXHAUSTED,
-            f"there are {SCHEDULES_MAX} schedules, and no more can be kept: one can have many VMs",
+            f"the limit of {SCHEDULES_MAX} schedules is reached: use one schedule for many VMs",
             field="spec.name",
         )
     new = ScheduleRecord(
@@ -89,9 +89,9 @@ def begin(state: ClusterState, command: c.Command, body: BeginRun) -> Step:
     schedule, old = state.schedules.get(body.schedule), run_of(state, body.schedule, body.uuid)
     _check_revision(schedule, body.expect_revision)
     if schedule is None or not schedule.covers(state.vms[body.uuid]):
-        raise Refused(Code.CONFLICT, f"schedule {body.schedule} does not have the VM")
+        raise Refused(Code.CONFLICT, f"schedule {body.schedule} does not include the VM")
     if body.number != (1 if old is None else old.number + 1) or (old and not old.ended_ms):
-        raise Refused(Code.CONFLICT, f"attempt {body.number} is not the next one")
+        raise Refused(Code.CONFLICT, f"attempt {body.number} is out of sequence")
     node, now_ms = command.proposer, command.at_ms
     if old is None:
         run = RunRecord(
@@ -111,7 +111,7 @@ def end(state: ClusterState, command: c.Command, body: EndRun) -> Step:
     """Record the result of a backup attempt."""
     run = run_of(state, body.schedule, body.uuid)
     if run is None or run.number != body.number or run.ended_ms:
-        raise Refused(Code.CONFLICT, f"attempt {body.number} is not under way")
+        raise Refused(Code.CONFLICT, f"attempt {body.number} is not in progress")
     run = replace(run, ended_ms=command.at_ms, message=body.message[:MESSAGE_MAX])
     if body.backup:
         run = replace(run, failures=0, backup=body.backup, backup_ms=run.began_ms)
@@ -149,7 +149,7 @@ def _written(value: object) -> str:
 
 def _check_revision(schedule: ScheduleRecord | None, expected: int) -> None:
     if (0 if schedule is None else schedule.revision) != expected:
-        raise Refused(Code.CONFLICT, "the schedule has changed since this was decided")
+        raise Refused(Code.CONFLICT, "the schedule was changed concurrently")
 
 
 def _with_run(state: ClusterState, run: RunRecord) -> ClusterState:

@@ -20,7 +20,7 @@ def its_holder(state: ClusterState, command: c.Command, body: c.PutImage | c.Imp
     :raises Refused: PERMISSION_DENIED if the record claims a replica on another node.
     """
     if set(body.image.holders) - {command.proposer}:
-        raise Refused(Code.PERMISSION_DENIED, "a node reports only what it holds itself")
+        raise Refused(Code.PERMISSION_DENIED, "a node may report only its own image replicas")
 
 
 def holder(
@@ -31,7 +31,7 @@ def holder(
     :raises Refused: PERMISSION_DENIED if the replica is on another node.
     """
     if body.node != command.proposer:
-        raise Refused(Code.PERMISSION_DENIED, "a node reports only what it holds itself")
+        raise Refused(Code.PERMISSION_DENIED, "a node may report only its own image replicas")
 
 
 def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[ClusterState, str]:
@@ -47,7 +47,7 @@ def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[Clus
     elif body.owner is not UNSET and body.owner != old.owner:
         raise Refused(
             Code.ALREADY_EXISTS,
-            f"there is an image {image.key} that is not yours: choose another name",
+            f"image {image.key} belongs to another tenant: choose another name",
             field="name",
         )
     elif old.sha256 != image.sha256:
@@ -136,8 +136,8 @@ def _check_free(state: ClusterState, image: ImageRecord) -> None:
                 why = f"image {name} is taken"
                 if image.owner in {vm.owner, SHARED}:
                     why = (
-                        f"VM {vm.name} has an image {name} with sha256 {sha256}, and a name stands "
-                        "for one content"
+                        f"VM {vm.name} uses an image {name} with sha256 {sha256}, and a name "
+                        "cannot refer to two contents"
                     )
                 raise Refused(
                     Code.ALREADY_EXISTS, f"{why}: choose another version", field="version"
@@ -155,7 +155,9 @@ def check_named(state: ClusterState, old: VmRecord | None, new: VmRecord) -> Non
     for name, sha256 in new.images:
         image = state.images.get(name)
         if (name, sha256) not in known and (image is None or image.sha256 != sha256):
-            raise Refused(Code.CONFLICT, f"image {name} was deleted meanwhile", field="spec.image")
+            raise Refused(
+                Code.CONFLICT, f"image {name} was deleted concurrently", field="spec.image"
+            )
 
 
 def report(

@@ -79,7 +79,7 @@ def place(state: ClusterState, command: c.Command, body: c.PlaceImage) -> Step:
     if image is None:
         raise Refused(Code.NOT_FOUND, f"there is no image {key}", field="name")
     if image.placed != body.before:
-        raise Refused(Code.CONFLICT, f"where image {key} is to be has changed meanwhile")
+        raise Refused(Code.CONFLICT, f"the placement of image {key} was changed concurrently")
     image = replace(image, placing=UNSET if body.after == Placing() else body.after)
     return replace(state, images=state.images.insert(key, image)), key
 
@@ -127,7 +127,7 @@ def why_kept(state: ClusterState, sha256: str, node: str, confirmed: Iterable[st
         # content.
         visible = any(image.owner in {vm.owner, SHARED} for image in records)
         which = f"VM {vm.name}" if visible else "another tenant's VM"
-        which = which if vm.node == node else f"the copy of {which}"
+        which = which if vm.node == node else f"the disk replica of {which}"
         return f"{which} on {node} needs image {name}"
     here = state.nodes.get(node)
     for image in records:
@@ -142,8 +142,8 @@ def why_kept(state: ClusterState, sha256: str, node: str, confirmed: Iterable[st
     if len(left) < wanted:
         others = ", ".join(sorted(left)) or "none"
         return (
-            f"image {name} has to have {wanted} whole copies without the one on {node}; nodes that "
-            f"share one and answer: {others}"
+            f"image {name} needs {wanted} complete replicas besides the one on {node}; reachable "
+            f"nodes that share a replica: {others}"
         )
     return ""
 

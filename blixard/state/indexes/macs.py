@@ -37,4 +37,6 @@ def check(macs: Macs, uuid: str, old: Iterable[NicSpec], new: Iterable[NicSpec])
     """Refuse a new MAC address that another VM was given meanwhile."""
     for nic in sorted({nic.mac for nic in new} - {nic.mac for nic in old}):
         if set(macs.get(nic, ())) - {uuid}:
-            raise Refused(Code.CONFLICT, f"another VM was given {nic} meanwhile", field="spec.nics")
+            raise Refused(
+                Code.CONFLICT, f"{nic} was assigned to another VM concurrently", field="spec.nics"
+            )

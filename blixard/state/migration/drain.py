@@ -13,7 +13,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model import command as c
-from blixard.model.errors import Code
+from blixard.model.errors import Code, Reason
 from blixard.model.operation import (
     ENDED,
     OperationKind,
@@ -28,6 +28,7 @@ from blixard.model.placement import NodeState
 from blixard.model.record import VmRecord
 from blixard.model.vm import Power
 from blixard.state.cluster import ClusterState
+from blixard.state.legacy_messages import stored_message
 from blixard.state.outcome import Refused
 from blixard.state.placement import cordons
 from blixard.state.tables.operations import put, with_new
@@ -67,20 +68,25 @@ def begin(state: ClusterState, command: c.Command, body: c.BeginPlan) -> Step:
     """Begin a batch operation, unless another is in progress."""
     new = body.operation
     if new.plan is UNSET:
-        raise Refused(Code.INVALID_ARGUMENT, "an operation with several VMs has a plan")
+        raise Refused(Code.INVALID_ARGUMENT, "a batch operation requires a plan")
     if new.plan.at_once < 1:
-        raise Refused(Code.INVALID_ARGUMENT, "one VM at a time is the least")
+        raise Refused(
+            Code.INVALID_ARGUMENT, "a batch operation must handle at least one VM at a time"
+        )
     if new.id in state.operations:
-        raise Refused(Code.CONFLICT, f"there was an operation {new.id} before: draw another id")
+        raise Refused(
+            Code.CONFLICT, f"operation ID {new.id} is already in use: generate another ID"
+        )
     if (other := under_way(state)) is not None:
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"operation {other.id} ({other.kind}) is under way: wait for it, or cancel it",
+            f"operation {other.id} ({other.kind}) is in progress: wait for it to end, or cancel it",
+            reason=Reason.OPERATION_IN_PROGRESS,
         )
     if new.kind is OperationKind.DRAIN_NODE:
         state = _cordoned(state, command, new)
         if left := _without_step(state, new.source, new.plan):
-            raise Refused(Code.CONFLICT, f"VM {left} came to be on {new.source} meanwhile")
+            raise Refused(Code.CONFLICT, f"VM {left} was placed on {new.source} concurrently")
     elif body.uncordon:
         state = cordons.lifted(state, new.target)
     new = replace(
@@ -128,7 +134,7 @@ def with_move(state: ClusterState, new: OperationRecord) -> ClusterState:
         or operation.ended
         or operation.cancel is not UNSET
     ):
-        raise Refused(Code.CONFLICT, f"operation {new.part_of} begins nothing any more")
+        raise Refused(Code.CONFLICT, f"operation {new.part_of} no longer starts migrations")
     steps = operation.plan.steps
     running = sum(step.state is StepState.RUNNING for step in steps)
     turn = (
@@ -138,9 +144,7 @@ def with_move(state: ClusterState, new: OperationRecord) -> ClusterState:
     )
     place = next(turn, None)
     if place is None or running >= operation.plan.at_once:
-        raise Refused(
-            Code.CONFLICT, f"it is not the turn of VM {new.name} in operation {operation.id}"
-        )
+        raise Refused(Code.CONFLICT, f"VM {new.name} is not next in operation {operation.id}")
     step = replace(
         steps[place],
         state=StepState.RUNNING,
@@ -155,11 +159,16 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvancePlan) -> Ste
     """Record the leader's progress on a batch operation."""
     old = state.operations.get(body.id)
     if old is None or old.plan is UNSET:
-        raise Refused(Code.NOT_FOUND, f"there is no operation {body.id}", field="id")
+        raise Refused(
+            Code.NOT_FOUND,
+            f"there is no operation {body.id}",
+            field="id",
+            reason=Reason.OPERATION_NOT_FOUND,
+        )
     if old.ended or old.turns != body.turn:
-        raise Refused(Code.CONFLICT, f"operation {old.id} went on since that was decided")
+        raise Refused(Code.CONFLICT, f"operation {old.id} advanced concurrently")
     if body.state not in UNDER_WAY | ENDED:
-        raise Refused(Code.INVALID_ARGUMENT, f"operation {old.id} is never {body.state}")
+        raise Refused(Code.INVALID_ARGUMENT, f"operation {old.id} cannot enter state {body.state}")
     new = replace(_further(state, old, body.state, body.steps), message=body.message)
     for place, step in body.steps.items():
         before = old.plan.steps[place] if place < len(old.plan.steps) else None
@@ -177,13 +186,15 @@ def _ordered(state: ClusterState, step: StepRecord, stop_timeout_seconds: int) -
     """Return the state in which the step's VM is set to start or to shut down."""
     vm = state.vms.get(step.vm)
     if vm is None or vm.deleting or vm.moving is not UNSET:
-        raise Refused(Code.CONFLICT, f"VM {step.name} changed meanwhile")
+        raise Refused(Code.CONFLICT, f"VM {step.name} was changed concurrently")
     if step.way is PlannedWay.START:
         if reason := cordons.why_cordoned(state, vm.node):
             raise Refused(Code.FAILED_PRECONDITION, reason)
         return cordons.with_power(state, vm, Power.RUNNING)
     if step.way is not PlannedWay.SHUT_DOWN:
-        raise Refused(Code.INVALID_ARGUMENT, f"the move of VM {step.name} begins by itself")
+        raise Refused(
+            Code.INVALID_ARGUMENT, f"the step of VM {step.name} starts together with its migration"
+        )
     state = cordons.with_stopped(state, vm)
     return cordons.with_power(state, vm, Power.STOPPED, stop_timeout_seconds)
 
@@ -231,7 +242,8 @@ def without_node(state: ClusterState, node: str) -> ClusterState:
     operation = under_way(state)
     if operation is None or node not in {operation.source, operation.target}:
         return state
-    over = replace(operation, state=_S.FAILED, since_ms=state.clock_ms, message=f"{node} is gone")
+    message = stored_message(state.level, f"{node} was removed from the cluster")
+    over = replace(operation, state=_S.FAILED, since_ms=state.clock_ms, message=message)
     return put(cancelled(state, operation), replace(over, turn=operation.turns + 1))
 
 

@@ -14,7 +14,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model import command as c
-from blixard.model.errors import Code
+from blixard.model.errors import Code, Reason
 from blixard.model.operation import (
     ENDED,
     OperationRecord,
@@ -23,6 +23,7 @@ from blixard.model.operation import (
 from blixard.model.record import VmRecord
 from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
+from blixard.state.legacy_messages import stored_message
 from blixard.state.liveness import why_unknown
 from blixard.state.migration import drain as plans
 from blixard.state.outcome import Refused
@@ -68,11 +69,15 @@ def begin(state: ClusterState, command: c.Command, body: c.BeginMigration) -> St
     new = body.operation
     vm = permits.known(state, new.vm)
     if vm.revision != body.expect_revision or vm.node != new.source:
-        raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
+        raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     if new.id in state.operations:
-        raise Refused(Code.CONFLICT, f"there was an operation {new.id} before: draw another id")
+        raise Refused(
+            Code.CONFLICT, f"operation ID {new.id} is already in use: generate another ID"
+        )
     if reason := why_not_moved(state, vm, new.target):
-        raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
+        raise Refused(
+            Code.FAILED_PRECONDITION, reason, field="name", reason=permits.busy_reason(vm)
+        )
     if body.forced is not True:
         going = affinity.going_with(state, new.part_of)
         affinity.check(state, command, vm, new.target, going)
@@ -101,19 +106,19 @@ def why_not_moved(state: ClusterState, vm: VmRecord, target: str) -> str:
     if target not in state.nodes:
         return f"there is no node {target}"
     if target == vm.node:
-        return f"VM {vm.name} is on node {target} already"
+        return f"VM {vm.name} is already on node {target}"
     if reason := cordons.why_cordoned(state, target):
         return reason
     if vm.report.state is VmState.CREATING or vm.clone_of is not UNSET:
-        return f"VM {vm.name} has no disk yet: wait until it is made"
+        return f"VM {vm.name} has no disk yet: wait until the disk is created"
     if reason := why_left_alone(state, vm):
         return reason
     if vm.detaching is not UNSET:
-        return f"the guest of VM {vm.name} has not let go of the volumes {', '.join(vm.detaching)}"
+        return f"the guest of VM {vm.name} has not released the volumes {', '.join(vm.detaching)}"
     if old := left_there(state, vm.uuid, target):
         return (
-            f"node {target} still has files of VM {vm.name} from operation {old}: it removes them "
-            "by itself once it answers"
+            f"node {target} still has files of VM {vm.name} from operation {old}: the node "
+            "removes them automatically when it is reachable again"
         )
     return why_in_the_way(state, vm, target)
 
@@ -129,7 +134,7 @@ def who_takes_part(state: ClusterState, command: c.Command, body: c.AdvanceOpera
     if not part or (body.seen is not body.state and part not in steps):
         raise Refused(
             Code.PERMISSION_DENIED,
-            f"{command.proposer} cannot take operation {operation.id} from {body.seen} to "
+            f"{command.proposer} cannot advance operation {operation.id} from {body.seen} to "
             f"{body.state}",
         )
 
@@ -140,9 +145,11 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
     if old.state is not body.seen and not {old.state, body.seen} <= _ON_THE_WAY:
         raise Refused(Code.CONFLICT, f"operation {old.id} is {old.state}, not {body.seen}")
     if old.turn != body.turn:
-        raise Refused(Code.CONFLICT, f"operation {old.id} went on since that was decided")
+        raise Refused(Code.CONFLICT, f"operation {old.id} advanced concurrently")
     if old.ended:
-        raise Refused(Code.FAILED_PRECONDITION, f"operation {old.id} is over: {old.state}")
+        raise Refused(
+            Code.FAILED_PRECONDITION, f"operation {old.id} has already ended: {old.state}"
+        )
     new = replace(
         old,
         state=old.state if body.state is body.seen else body.state,
@@ -201,7 +208,7 @@ def expire(state: ClusterState, command: c.Command, body: c.ExpireOperation) -> 
     """
     old = _known(state, body.id)
     if old.ended or old.state is not body.seen or old.turns != body.turn:
-        raise Refused(Code.CONFLICT, f"operation {old.id} has made progress meanwhile")
+        raise Refused(Code.CONFLICT, f"operation {old.id} made progress concurrently")
     if old.may_have_left:
         return put(state, replace(old, overdue=body.reason)), old.id
     end = _S.CANCELLED if body.cancelled else _S.FAILED
@@ -220,24 +227,26 @@ def resolve(state: ClusterState, command: c.Command, body: c.ResolveOperation) -
     if operation.ended or operation.state is _S.COMPLETING:
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"operation {operation.id} is {operation.state}: nothing is to be resolved",
+            f"operation {operation.id} is {operation.state}: there is nothing to resolve",
             field="id",
         )
     if not why_unknown(state, operation.source):
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"node {operation.source} answers, and knows by itself what became of VM "
+            f"node {operation.source} is reachable, and will itself finish the migration of VM "
             f"{operation.name}",
             field="id",
         )
     if operation.arrived is not True:
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"node {operation.target} does not have VM {operation.name} whole: its one copy is "
-            f"on {operation.source}",
+            f"node {operation.target} has no complete copy of VM {operation.name}: the only copy "
+            f"is on {operation.source}",
             field="id",
         )
-    message = f"the host of {operation.source} was said to be off"
+    message = stored_message(
+        state.level, f"an operator confirmed that the host of {operation.source} is off"
+    )
     return _moved(
         state, replace(operation, state=_S.COMPLETING, since_ms=state.clock_ms, message=message)
     )
@@ -249,7 +258,7 @@ def itself(state: ClusterState, command: c.Command, body: c.TidyOperation) -> No
     :raises Refused: PERMISSION_DENIED for a report about another node's files.
     """
     if body.node != command.proposer:
-        raise Refused(Code.PERMISSION_DENIED, "a node tells only of its own files")
+        raise Refused(Code.PERMISSION_DENIED, "a node may report only its own files")
 
 
 def tidy(state: ClusterState, command: c.Command, body: c.TidyOperation) -> Step:
@@ -270,14 +279,22 @@ def without_node(state: ClusterState, node: str) -> ClusterState:
             continue
         has_left = old.state is _S.COMPLETING and node == old.source
         if not old.ended and node in {old.source, old.target} and not has_left:
-            state = given_up(state, old, f"{node} is gone")
+            state = given_up(state, old, f"{node} was removed from the cluster")
         state = _without_leftover(state, state.operations[old.id], node)
     return state
 
 
 def given_up(state: ClusterState, operation: OperationRecord, why: str) -> ClusterState:
     """Return the state in which a migration has failed, regardless of its source and target."""
-    return _over(state, replace(operation, state=_S.FAILED, since_ms=state.clock_ms, message=why))
+    return _over(
+        state,
+        replace(
+            operation,
+            state=_S.FAILED,
+            since_ms=state.clock_ms,
+            message=stored_message(state.level, why),
+        ),
+    )
 
 
 def not_to_be_tidied(state: ClusterState, vm: str, node: str) -> ClusterState:
@@ -305,9 +322,7 @@ def _moved(state: ClusterState, operation: OperationRecord) -> Step:
         or vm.node != operation.source
         or vm.permit_epoch != operation.epoch
     ):
-        raise Refused(
-            Code.CONFLICT, f"operation {operation.id} does not have VM {vm.name} any more"
-        )
+        raise Refused(Code.CONFLICT, f"operation {operation.id} no longer includes VM {vm.name}")
     volumes = state.volumes
     for disk in vm.spec.disks:
         volumes = volumes.insert(disk.volume, replace(volumes[disk.volume], node=operation.target))
@@ -336,8 +351,13 @@ def _known(state: ClusterState, name: str) -> OperationRecord:
     """
     found = state.operations.get(name)
     if found is None:
-        raise Refused(Code.NOT_FOUND, f"there is no operation {name}", field="id")
+        raise Refused(
+            Code.NOT_FOUND,
+            f"there is no operation {name}",
+            field="id",
+            reason=Reason.OPERATION_NOT_FOUND,
+        )
     if found.plan is not UNSET:
-        why = f"operation {name} has several VMs: name the one that moves the VM"
+        why = f"operation {name} is a batch operation: specify the migration of a single VM"
         raise Refused(Code.FAILED_PRECONDITION, why, field="id")
     return found

@@ -20,16 +20,19 @@ def create(state: ClusterState, command: c.Command, body: c.CreateEnrolment) -> 
     if enrolment.id in state.enrolments:
         raise Refused(
             Code.ALREADY_EXISTS,
-            f"enrolment token {enrolment.id} exists: draw another id",
+            f"enrolment token {enrolment.id} already exists: generate another ID",
             field="id",
         )
     if enrolment.uses_left < 1:
-        raise Refused(Code.INVALID_ARGUMENT, "a token is for 1 host or more", field="uses")
+        raise Refused(
+            Code.INVALID_ARGUMENT, "an enrolment token must admit at least 1 host", field="uses"
+        )
     if enrolment.role is MemberRole.VOTER and enrolment.uses_left > 1:
         raise Refused(
             Code.INVALID_ARGUMENT,
-            f"a token for {enrolment.uses_left} hosts makes no voters, since whoever finds it "
-            "could outvote the cluster: make one for each, or for agents and promote them",
+            f"a token for {enrolment.uses_left} hosts cannot admit voters, because anyone who "
+            "obtains it could outvote the cluster: create one token per voter, or admit agents "
+            "and promote them",
             field="role",
         )
     if command.level >= c.FORGETTING_LEVEL:
@@ -71,12 +74,12 @@ def use(state: ClusterState, token_id: str, role: MemberRole) -> ClusterState:
     """Return the state after one more host has joined with the token, in the given role."""
     enrolment = state.enrolments.get(token_id)
     if reason := why_not_used(enrolment, state.clock_ms):
-        raise Refused(Code.UNAUTHENTICATED, f"{reason}: ask for another one", field="token")
+        raise Refused(Code.UNAUTHENTICATED, f"{reason}: request a new token", field="token")
     assert enrolment is not None
     if role is not enrolment.role:
         raise Refused(
             Code.PERMISSION_DENIED,
-            f"enrolment token {token_id} makes a {enrolment.role}, not a {role}",
+            f"enrolment token {token_id} admits the role {enrolment.role}, not {role}",
             field="role",
         )
     return _put(state, replace(enrolment, uses_left=enrolment.uses_left - 1))[0]

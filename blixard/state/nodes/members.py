@@ -9,7 +9,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from blixard.model import command as c
-from blixard.model.errors import Code
+from blixard.model.errors import Code, Reason
 from blixard.model.member import MEMBER_ID_MAX, VOTERS_MAX, MemberRecord, MemberRole
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import enrolments, removal
@@ -31,23 +31,23 @@ def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> Step:
     if member.name in state.members:
         raise Refused(
             Code.ALREADY_EXISTS,
-            f"{member.name} is a member already: choose another name, or remove it first",
+            f"{member.name} is already a member: choose another name, or remove that member first",
             field="name",
         )
     if not 1 <= member.id <= MEMBER_ID_MAX:
-        raise Refused(Code.INVALID_ARGUMENT, f"no member has the number {member.id}", field="id")
+        raise Refused(Code.INVALID_ARGUMENT, f"invalid member ID {member.id}", field="id")
     if member.id in state.removed_members or state.member_of(member.id) is not None:
         raise Refused(
-            Code.CONFLICT, f"number {member.id} was used before: draw another", field="id"
+            Code.CONFLICT, f"member ID {member.id} was used before: generate another ID", field="id"
         )
     if body.level < state.level:
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"{member.name} knows feature level {body.level} and the cluster works in "
-            f"{state.level}: install the version that its members run",
+            f"{member.name} supports feature level {body.level}, but the cluster uses level "
+            f"{state.level}: install the version that the other nodes run",
         )
     if body.enrolment and not state.members:
-        raise Refused(Code.CONFLICT, "the node that founds the cluster is no member yet")
+        raise Refused(Code.CONFLICT, "the node that bootstraps the cluster is not a member yet")
     if state.members:
         state = enrolments.use(state, body.enrolment, member.role)
     if member.role is MemberRole.VOTER:
@@ -82,17 +82,20 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> Ste
     if member is None and body.name not in state.nodes:
         raise Refused(Code.NOT_FOUND, f"there is no member {body.name}", field="name")
     if body.id != (0 if member is None else member.id):
-        raise Refused(Code.CONFLICT, f"another host is {body.name} meanwhile", field="id")
+        raise Refused(Code.CONFLICT, f"another host joined as {body.name} concurrently", field="id")
     if member is not None and member.role is MemberRole.VOTER:
         _check_other_voter(state, member)
         raise Refused(
-            Code.CONFLICT, f"{body.name} has a vote: make it a learner before it goes", field="name"
+            Code.CONFLICT,
+            f"{body.name} is a voter: demote it to a learner before removing it",
+            field="name",
         )
     if not body.data_lost and (kept := removal.described(state, body.name)):
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"{body.name} alone has {kept}: delete them first, or say that they are lost",
+            f"only {body.name} has {kept}: delete them first, or confirm that the data is lost",
             field="data_lost",
+            reason=Reason.NODE_HAS_VMS if state.residents.get(body.name) else "",
         )
     state = removal.without(state, body.name)
     state = vm_table.with_nodes(state, state.nodes.discard(body.name))
@@ -122,8 +125,8 @@ def _check_room(state: ClusterState) -> None:
     if _full(state):
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"the cluster has {VOTERS_MAX} voters, and more would only slow each change down: "
-            "demote one first, or keep this node without a vote",
+            f"the cluster has the maximum of {VOTERS_MAX} voters, because more would slow down "
+            "every change: demote a voter first, or keep this node as a non-voter",
             field="role",
         )
 
@@ -132,8 +135,8 @@ def _check_other_voter(state: ClusterState, member: MemberRecord) -> None:
     if [member] == state.voters():
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"{member.name} is the only voter, and nobody could decide without it: "
-            "make another member a voter first",
+            f"{member.name} is the only voter, and the cluster would have no quorum without it: "
+            "promote another node to voter first",
             field="name",
         )
 

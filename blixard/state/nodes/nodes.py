@@ -38,4 +38,6 @@ def itself(state: ClusterState, command: c.Command, body: c.PutNode) -> None:
     :raises Refused: PERMISSION_DENIED for the description of another node.
     """
     if body.node.name != command.proposer:
-        raise Refused(Code.PERMISSION_DENIED, "a node describes only itself", field="node.name")
+        raise Refused(
+            Code.PERMISSION_DENIED, "a node may report only its own description", field="node.name"
+        )

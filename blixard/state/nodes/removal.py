@@ -37,8 +37,8 @@ def described(state: ClusterState, node: str, last: Mapping[str, str] | None = N
     found = [f"the {kind} {_listed(names)}" for kind, names in kinds.items() if names]
     if stay:
         found.append(
-            f"what the VMs {_listed(stay)} wrote since their last copies (these VMs would stay, "
-            "off, where their copies are)"
+            f"the data that the VMs {_listed(stay)} wrote since their last replication (these VMs "
+            "would fail over to their replicas and stay stopped)"
         )
     if last:
         names = [f"VM {name} ({reason})" for name, reason in sorted(last.items())]

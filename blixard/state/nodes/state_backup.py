@@ -27,11 +27,11 @@ def data_of(content: bytes) -> bytes:
     :raises ValueError: if the file is not a state backup or is damaged.
     """
     if not content.startswith(HEAD):
-        raise ValueError("it is no backup of a cluster's state")
+        raise ValueError("the file is not a backup of a cluster's state")
     at = len(HEAD) + _DIGEST_BYTES
     digest, data = content[len(HEAD) : at], memoryview(content)[at + 1 :]
     if hashlib.sha256(data).hexdigest().encode() != digest:
-        raise ValueError("it is damaged or not whole: its SHA-256 is another")
+        raise ValueError("the file is damaged or incomplete: its SHA-256 does not match")
     return bytes(data)  # copied only now, so that a damaged file is in memory once
 
 

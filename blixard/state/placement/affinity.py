@@ -152,7 +152,7 @@ def why_nowhere(state: ClusterState, vm: VmRecord, going: Collection[str] = ()) 
     for node in sorted(left)[:NAMED_MAX]:
         tie = next(candidate for candidate in ties(state, vm, "apart") if node in candidate.others)
         reasons.append(_keeps_off(state, vm, tie, node))
-    more = f", and so on for {len(left)} nodes" if len(left) > NAMED_MAX else ""
+    more = f", and likewise for {len(left)} more nodes" if len(left) > NAMED_MAX else ""
     remedy = "add a node, or make it prefer_apart" if only is None else "take it out of one of them"
     return f"{'; '.join(reasons)}{more}: {remedy}"
 

@@ -13,7 +13,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model import command as c
-from blixard.model.errors import Code
+from blixard.model.errors import Code, Reason
 from blixard.model.placement import NodeLoad, PlacementRules
 from blixard.model.record import NodeRecord, VmRecord
 from blixard.model.taken import Taken, taken_of_host
@@ -25,7 +25,8 @@ from blixard.state.scope import ScopedState
 
 Step = tuple[ClusterState, str]
 
-_SUM = re.compile(r"\b\d+ are taken\b")
+_SUM = re.compile(r"\b\d+ are (in use|taken)\b")
+"""The usage total in a capacity message. A stored result may have the legacy wording."""
 
 
 def load(state: ClusterState, node: str) -> NodeLoad:
@@ -65,7 +66,7 @@ def why_no_memory(state: ClusterState, node: str, vm: VmRecord) -> str:
 
 def quiet(reason: str) -> str:
     """Remove the usage totals from a reason, for callers who may not see other tenants' usage."""
-    return _SUM.sub("too much is taken", reason)
+    return _SUM.sub("too much is in use", reason)
 
 
 def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
@@ -84,7 +85,7 @@ def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
     again = isinstance(body, c.ChangeVm) and body.again is True
     if before.placement_rules.enforced and not again:
         for reason, kind in _lacking(before, after, body):
-            raise Refused(code, reason, field=_field(body, kind))
+            raise Refused(code, reason, field=_field(body, kind), reason=Reason.NODE_FULL)
 
 
 def warnings(before: ClusterState, after: ClusterState, body: c.Body) -> tuple[str, ...]:
@@ -194,14 +195,14 @@ def _objections(
         taken = has.memory_mib - own.memory_mib
         if taken + needs.memory_mib > most.memory_mib:
             yield (
-                f"node {node} gives its guests {most.memory_mib} MiB: {taken} are taken, VM "
+                f"node {node} has a capacity of {most.memory_mib} MiB: {taken} are in use, VM "
                 f"{vm.name} needs {needs.memory_mib}",
                 "memory",
             )
         taken = has.vcpus - own.vcpus
         if record.cpus and taken + needs.vcpus > most.vcpus:
             yield (
-                f"node {node} gives its guests {most.vcpus} virtual CPUs: {taken} are taken, VM "
+                f"node {node} has a capacity of {most.vcpus} virtual CPUs: {taken} are in use, VM "
                 f"{vm.name} needs {needs.vcpus}",
                 "vcpus",
             )
@@ -223,7 +224,7 @@ def why_no_disk(state: ClusterState, node: str, vm: VmRecord, *, brings: int = 0
     if files <= free:
         return ""
     return (
-        f"the disk of node {node} has {free} MiB for more: the files of VM {vm.name} need {files}"
+        f"the disk of node {node} has {free} MiB available: the files of VM {vm.name} need {files}"
     )
 
 
@@ -306,4 +307,4 @@ def itself(state: ClusterState, command: c.Command, body: c.ReportRoom) -> None:
     :raises Refused: PERMISSION_DENIED for a report about another node's disk.
     """
     if body.room.node != command.proposer:
-        raise Refused(Code.PERMISSION_DENIED, "a node tells only of its own disk")
+        raise Refused(Code.PERMISSION_DENIED, "a node may report only its own disk space")

@@ -74,8 +74,8 @@ def why_cordoned(state: ClusterState, node: str) -> str:
         return ""
     because = f" ({found.reason})" if found.reason else ""
     return (
-        f"node {node} is cordoned{because}: it takes no new VMs, and starts none, until somebody "
-        f"says 'blixard node uncordon {node}'"
+        f"node {node} is cordoned{because}: no VM is placed or started there until you run "
+        f"'blixard node uncordon {node}'"
     )
 
 
@@ -84,7 +84,9 @@ def why_off(state: ClusterState, vm: VmRecord) -> str:
     cordon = state.cordons.get(vm.node)
     if cordon is None or cordon.stopped is UNSET or vm.uuid not in cordon.stopped:
         return ""
-    return f"it could not leave node {vm.node}, and starts again once that takes VMs"
+    return (
+        f"it could not be migrated off node {vm.node}, and starts again when the node is uncordoned"
+    )
 
 
 def is_on(vm: VmRecord) -> bool:
@@ -111,7 +113,7 @@ def with_stopped(state: ClusterState, vm: VmRecord) -> ClusterState:
     """Return the state in which the VM is marked to start when its node is uncordoned."""
     old = state.cordons.get(vm.node)
     if old is None:
-        raise Refused(Code.CONFLICT, f"node {vm.node} takes VMs again")
+        raise Refused(Code.CONFLICT, f"node {vm.node} is no longer cordoned")
     stopped = () if old.stopped is UNSET else old.stopped
     new = replace(old, stopped=tuple(sorted({*stopped, vm.uuid})))
     return replace(state, cordons=state.cordons.insert(vm.node, new))

@@ -16,7 +16,7 @@ def put(state: ClusterState, command: c.Command, body: c.PutPlatform) -> tuple[C
     """Add a CPU baseline, unless another was added since the proposer's decision."""
     newest, new = state.platform, body.platform
     if new.number != (1 if newest is None else newest.number + 1):
-        raise Refused(Code.CONFLICT, "the cluster's platform changed meanwhile")
+        raise Refused(Code.CONFLICT, "the cluster's platform was changed concurrently")
     new = replace(new, created_at_ms=state.clock_ms)
     return replace(state, platforms=state.platforms.insert(new.number, new)), str(new.number)
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from blixard.model import command as c
-from blixard.model.errors import Code
+from blixard.model.errors import Code, Reason
 from blixard.model.record import VmRecord
 from blixard.model.vm_recovery import (
     DeleteOldDisk,
@@ -55,8 +55,8 @@ def why_in_the_way(state: ClusterState, vm: VmRecord, node: str) -> str:
             volumes = (state.volumes[disk.volume].uuid for disk in vm.spec.disks)
             if old_disk.vm == vm.uuid or any(uuid in old_disk.volumes for uuid in volumes):
                 return (
-                    f"node {node} has not set the old disks of VM {vm.name} aside yet: it does "
-                    "that by itself once it answers"
+                    f"node {node} has not set aside the old disks of VM {vm.name} yet: the node "
+                    "does so automatically when it is reachable again"
                 )
     return ""
 
@@ -83,7 +83,7 @@ def its_node(
     :raises Refused: PERMISSION_DENIED for an old disk on another node.
     """
     if _known(state, body.id).node != command.proposer:
-        raise Refused(Code.PERMISSION_DENIED, "a node tells only of its own files")
+        raise Refused(Code.PERMISSION_DENIED, "a node may report only its own files")
 
 
 def report(state: ClusterState, command: c.Command, body: ReportOldDisk) -> Step:
@@ -125,5 +125,10 @@ def _forgotten(state: ClusterState, old_disk: OldDiskRecord) -> ClusterState:
 def _known(state: ClusterState, key: str) -> OldDiskRecord:
     found = state.old_disks.get(key)
     if found is None:
-        raise Refused(Code.NOT_FOUND, f"there is no old disk {key}", field="id")
+        raise Refused(
+            Code.NOT_FOUND,
+            f"there is no old disk {key}",
+            field="id",
+            reason=Reason.OLD_DISK_NOT_FOUND,
+        )
     return found

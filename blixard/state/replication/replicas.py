@@ -23,10 +23,10 @@ def report(state: ClusterState, command: c.Command, body: ReportStandbys) -> Ste
     """
     vm = permits.known(state, body.uuid)
     if body.epoch != vm.permit_epoch:
-        raise Refused(Code.CONFLICT, f"VM {vm.name} has another permit by now")
+        raise Refused(Code.CONFLICT, f"the run permit of VM {vm.name} has changed")
     nodes = [replica.node for replica in body.standbys]
     if vm.node in nodes or len(set(nodes)) < len(nodes):
-        raise Refused(Code.INVALID_ARGUMENT, "each copy of a VM is on another node")
+        raise Refused(Code.INVALID_ARGUMENT, "each replica of a VM must be on a different node")
     for node in nodes:
         if node not in state.nodes:
             raise Refused(Code.CONFLICT, f"node {node} is not a member")
@@ -38,7 +38,9 @@ def lose(state: ClusterState, command: c.Command, body: LoseStandby) -> Step:
     vm = permits.known(state, body.uuid)
     old = vm.standby_on(body.node)
     if old is None or old.checkpoint != body.checkpoint:
-        raise Refused(Code.CONFLICT, f"the copy of VM {vm.name} on {body.node} is another by now")
+        raise Refused(
+            Code.CONFLICT, f"the replica of VM {vm.name} on {body.node} was changed concurrently"
+        )
     lost = StandbyRecord(node=old.node, size_bytes=old.size_bytes, error=body.error)
     standbys = tuple(lost if replica is old else replica for replica in vm.kept_standbys)
     return vm_table.put(state, replace(vm, standbys=standbys)), vm.uuid
@@ -50,7 +52,7 @@ def its_holder(state: ClusterState, command: c.Command, body: LoseStandby) -> No
     :raises Refused: PERMISSION_DENIED for a replica on another node.
     """
     if body.node != command.proposer:
-        raise Refused(Code.PERMISSION_DENIED, "a node tells only of its own copies")
+        raise Refused(Code.PERMISSION_DENIED, "a node may report only its own VM replicas")
 
 
 def without(vm: VmRecord, node: str) -> VmRecord:

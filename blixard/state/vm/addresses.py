@@ -58,11 +58,11 @@ def check(state: ClusterState, vm: VmRecord, old: Iterable[NicSpec]) -> None:
     subnet = subnet_of(state, vm.node)
     for address in sorted(had(vm.spec.nics) - had(old)):
         if not subnet or not is_guests(subnet, address):
-            message = f"network nat of node {vm.node} has another subnet since"
+            message = f"the subnet of network nat on node {vm.node} has changed"
             raise Refused(Code.CONFLICT, message, field="spec.nics")
         free = is_free_at(state, address, vm.uuid, vm.node)
         if not free or (any(others(state, address, vm.uuid)) and not is_full(state, subnet)):
-            message = f"another VM was given {address} meanwhile"
+            message = f"{address} was assigned to another VM concurrently"
             raise Refused(Code.CONFLICT, message, field="spec.nics")
 
 
@@ -96,14 +96,14 @@ def give(
     """
     vm = permits.known(state, body.uuid)
     if vm.deleting or vm.revision != body.expect_revision:
-        raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
+        raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     permits.check_idle(state, vm)
     subnet = subnet_of(state, vm.node)
     for address in sorted(body.addresses.values()):
         if not subnet or not is_guests(subnet, address):
-            raise Refused(Code.CONFLICT, f"{address} is no guest's on node {vm.node}")
+            raise Refused(Code.CONFLICT, f"{address} is not a guest address on node {vm.node}")
         if not is_free_at(state, address, vm.uuid, vm.node):
-            raise Refused(Code.CONFLICT, f"another VM was given {address} meanwhile")
+            raise Refused(Code.CONFLICT, f"{address} was assigned to another VM concurrently")
     nics = tuple(
         replace(nic, address=body.addresses[nic.mac])
         if nic.network == NAT_NETWORK and nic.mac in body.addresses
@@ -111,7 +111,7 @@ def give(
         for nic in vm.spec.nics
     )
     if len(had(nics)) < sum(bool(nic.address) for nic in nics):
-        raise Refused(Code.CONFLICT, f"two interfaces of VM {vm.name} would have one address")
+        raise Refused(Code.CONFLICT, f"two interfaces of VM {vm.name} would have the same address")
     new = replace(
         vm,
         spec=replace(vm.spec, nics=nics),

@@ -27,11 +27,11 @@ def _why_no_disk(source: VmRecord) -> str:
     if source.deleting:
         return f"VM {source.name} is being deleted"
     if source.moving is not UNSET:
-        return f"VM {source.name} is on its way to another node"
+        return f"VM {source.name} is being migrated to another node"
     if source.clone_of is not UNSET:
-        return f"VM {source.name} has no disk of its own yet: it is being cloned itself"
+        return f"VM {source.name} has no disk yet: the VM is itself being cloned"
     if source.report.state is VmState.CREATING or source.restoring is not UNSET:
-        return f"VM {source.name} has no disk yet: wait until it is made"
+        return f"VM {source.name} has no disk yet: wait until the disk is created"
     return ""
 
 
@@ -71,8 +71,8 @@ def why_not_cloned(source: VmRecord) -> str:
     if source.spec.disks:
         names = ", ".join(disk.volume for disk in source.spec.disks)
         return (
-            f"VM {source.name} has the volumes {names}, and its root disk alone can be copied: "
-            "detach them first"
+            f"VM {source.name} has the volumes {names}, and only its root disk can be copied: "
+            "detach the volumes first"
         )
     return ""
 
@@ -82,8 +82,8 @@ def why_saved(vm: VmRecord) -> str:
     if vm.report.saved is not True:
         return ""
     return (
-        f"VM {vm.name} was saved with its memory, which has what its disk still lacks: start it, "
-        "and stop it for a whole disk"
+        f"VM {vm.name} has saved memory, so its disk may lack recent writes: start the VM, then "
+        "stop it to get a consistent disk"
     )
 
 
@@ -98,7 +98,7 @@ def why_not_plain(source: VmRecord) -> str:
         return ""
     names = ", ".join(snapshot.name for snapshot in source.kept_snapshots)
     return (
-        f"VM {source.name} has the snapshots {names}, which lie in its disk and would be "
+        f"VM {source.name} has the snapshots {names}, which are stored in its disk and would be "
         "copied with it: delete them first"
     )
 
@@ -169,14 +169,14 @@ def check_source(state: ClusterState, clone: VmRecord) -> None:
         return
     source = state.vms.get(clone.clone_of)
     if source is None:
-        raise Refused(Code.CONFLICT, "the VM to clone was deleted meanwhile", field="clone_of")
+        raise Refused(Code.CONFLICT, "the VM to clone was deleted concurrently", field="clone_of")
     how = clone.cloning
     if reason := why_not_copied(source) if how is UNSET else why_not_as(state, source, how):
         raise Refused(Code.CONFLICT, reason, field="clone_of")
     if source.node != clone.node:
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"the disk of VM {source.name} lies on {source.node}, not {clone.node}",
+            f"the disk of VM {source.name} is on {source.node}, not {clone.node}",
             field="clone_of",
         )
 

@@ -23,7 +23,7 @@ def report(
     """Record the damage that the VM's node found, if the node still has the run permit."""
     vm = permits.known(state, body.uuid)
     if body.epoch != vm.permit_epoch:
-        raise Refused(Code.CONFLICT, f"VM {vm.name} has another permit by now")
+        raise Refused(Code.CONFLICT, f"the run permit of VM {vm.name} has changed")
     return vm_table.put(state, replace(vm, disk_damage=body.disks or UNSET)), vm.uuid
 
 

@@ -38,5 +38,5 @@ def check(state: ClusterState, old: Sequence[NicSpec], new: Sequence[NicSpec]) -
     :raises Refused: CONFLICT if another VM was given one of the ports meanwhile.
     """
     if (found := taken(state, old, new)) is not None:
-        message = f"another VM was given port {found[0]} meanwhile"
+        message = f"port {found[0]} was assigned to another VM concurrently"
         raise Refused(Code.CONFLICT, message, field="spec.nics")

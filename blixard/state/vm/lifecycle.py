@@ -8,7 +8,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model import command as c
-from blixard.model.errors import Code
+from blixard.model.errors import Code, Reason
 from blixard.model.record import VmRecord
 from blixard.model.secret import Sealed
 from blixard.model.taken import taken
@@ -34,11 +34,19 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> Step:
     vm = body.vm
     if (other := state.vm(vm.name)) is not None:
         being = "is being deleted" if other.deleting else "exists"
-        raise Refused(Code.ALREADY_EXISTS, f"VM {vm.name} {being} already", field="spec.name")
+        raise Refused(
+            Code.ALREADY_EXISTS,
+            f"VM {vm.name} {being} already",
+            field="spec.name",
+            reason=Reason.NAME_IN_USE,
+            key=vm.name,
+        )
     if vm.uuid in state.vms:
         raise Refused(Code.CONFLICT, f"UUID {vm.uuid} is taken")
     if state.image_by_content(vm.image_sha256) is None:
-        raise Refused(Code.CONFLICT, f"image {vm.image} was deleted meanwhile", field="spec.image")
+        raise Refused(
+            Code.CONFLICT, f"image {vm.image} was deleted concurrently", field="spec.image"
+        )
     if command.level >= c.IMAGE_NAMES_LEVEL:
         images.check_named(state, None, vm)
     _fits(state, vm.node, vm.spec)
@@ -46,7 +54,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> Step:
         affinity.check(state, command, vm, vm.node)
     clones.check_source(state, vm)
     if vm.report.power_generation or vm.deleting:
-        raise Refused(Code.INVALID_ARGUMENT, "a new VM has no history")
+        raise Refused(Code.INVALID_ARGUMENT, "a new VM must be in its initial state")
     if command.level >= macs.UNIQUE_LEVEL:
         macs.check(state.macs, vm.uuid, (), vm.spec.nics)
     forwards.check(state, (), vm.spec.nics)
@@ -75,7 +83,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> Step:
     """
     vm = _living(state, body.uuid)
     if vm.revision != body.expect_revision:
-        raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
+        raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     fields = differing(vm.spec, body.spec)
     for field in fields:
         if _fixed(field, vm, command, body):
@@ -88,7 +96,8 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> Step:
     if body.disk_bytes and body.disk_bytes < vm.disk_bytes:
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"{body.disk_bytes} bytes are fewer than the disk of {vm.name} has: it only grows",
+            f"{body.disk_bytes} bytes is less than the size of the disk of {vm.name}: a disk "
+            "cannot shrink",
             field="spec.disk_mib",
         )
     other_nics = body.spec.nics != vm.spec.nics
@@ -170,7 +179,13 @@ def _renamed(state: ClusterState, vm: VmRecord, name: str) -> VmRecord:
     """
     if (other := state.vm(name)) is not None:
         being = "is being deleted" if other.deleting else "exists"
-        raise Refused(Code.ALREADY_EXISTS, f"VM {name} {being} already", field="new_name")
+        raise Refused(
+            Code.ALREADY_EXISTS,
+            f"VM {name} {being} already",
+            field="new_name",
+            reason=Reason.NAME_IN_USE,
+            key=name,
+        )
     return replace(vm, name=name, spec=replace(vm.spec, name=name))
 
 
@@ -214,7 +229,7 @@ def delete(state: ClusterState, command: c.Command, body: c.DeleteVm) -> Step:
     """Mark a VM for deletion. Repeating the command only changes how the guest is stopped."""
     vm = permits.known(state, body.uuid)
     if body.expect_revision not in {0, vm.revision}:
-        raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
+        raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     clones.check_not_copied(state, vm)
     changed = replace(
         vm,
@@ -243,7 +258,9 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> Step:
             f"VM {vm.name} cannot go from {vm.report.state} to {body.report.state}",
         )
     if body.report.power_generation > vm.power_generation:
-        raise Refused(Code.INVALID_ARGUMENT, "reports a power order that was never given")
+        raise Refused(
+            Code.INVALID_ARGUMENT, "the report refers to a power request that was never made"
+        )
     return vm_table.put(state, replace(vm, report=body.report)), vm.uuid
 
 
@@ -251,7 +268,7 @@ def seal(state: ClusterState, command: c.Command, body: c.SealVm) -> Step:
     """Replace plaintext user-data with its sealed form. The guest sees no difference."""
     vm = permits.known(state, body.uuid)
     if not vm.spec.user_data:
-        raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} holds no secret in the clear")
+        raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} has no unencrypted secret")
     sealed = replace(vm, spec=replace(vm.spec, user_data=""), sealed_user_data=body.user_data)
     return vm_table.put(state, sealed), vm.uuid
 

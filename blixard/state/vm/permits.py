@@ -7,7 +7,7 @@ from typing import Any
 from msgspec import UNSET
 
 from blixard.model import command as c
-from blixard.model.errors import Code
+from blixard.model.errors import Code, Reason
 from blixard.model.record import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
@@ -39,16 +39,21 @@ def its_node(state: ClusterState, command: c.Command, body: Any) -> None:
 def why_busy(state: ClusterState, vm: VmRecord) -> str:
     """Return a reason if a failover, restore or migration of the VM is in progress, or else ''."""
     if vm.recovering:
-        return f"VM {vm.name} is being recovered from its copy: wait until it has its disks"
+        return f"VM {vm.name} is failing over to its replica: wait until the failover is complete"
     if vm.restoring is not UNSET:
-        return f"VM {vm.name} is just getting the disks of a backup: try again"
+        return f"VM {vm.name} is being restored from a backup: try again later"
     if vm.moving is UNSET:
         return ""
     operation = state.operations[vm.moving]
     return (
-        f"VM {vm.name} is on its way from {operation.source} to {operation.target}: wait for "
+        f"VM {vm.name} is being migrated from {operation.source} to {operation.target}: wait for "
         f"operation {operation.id}, or cancel it"
     )
+
+
+def busy_reason(vm: VmRecord) -> str:
+    """Return the error reason that belongs to the message of `why_busy`, or ''."""
+    return "" if vm.moving is UNSET else Reason.VM_MIGRATING
 
 
 def check_idle(state: ClusterState, vm: VmRecord) -> None:
@@ -57,4 +62,4 @@ def check_idle(state: ClusterState, vm: VmRecord) -> None:
     :raises Refused: FAILED_PRECONDITION during a failover, restore or migration.
     """
     if reason := why_busy(state, vm):
-        raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="name", reason=busy_reason(vm))

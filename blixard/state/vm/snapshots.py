@@ -34,7 +34,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
     if old is not None and old.state is not SnapshotState.FAILED:
         raise Refused(
             Code.ALREADY_EXISTS,
-            f"VM {vm.name} has a snapshot {body.name} already",
+            f"VM {vm.name} already has a snapshot {body.name}",
             field="snapshot",
         )
     check_not_copied(state, vm)
@@ -49,15 +49,15 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
     if vm.detaching is not UNSET:
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"the guest of VM {vm.name} has not let go of {', '.join(vm.detaching)} yet, which the "
-            "snapshot would hold: wait until it has",
+            f"the guest of VM {vm.name} has not released {', '.join(vm.detaching)} yet, which the "
+            "snapshot would include: wait until the guest has done so",
             field="name",
         )
     others = tuple(snapshot for snapshot in vm.kept_snapshots if snapshot.name != body.name)
     if len(others) >= SNAPSHOTS_MAX:
         raise Refused(
             Code.RESOURCE_EXHAUSTED,
-            f"VM {vm.name} has {len(others)} snapshots, as many as it may: delete one first",
+            f"VM {vm.name} has the maximum of {len(others)} snapshots: delete one first",
             field="snapshot",
         )
     new = SnapshotRecord(
@@ -143,7 +143,10 @@ def why_not_other_disks(vm: VmRecord, spec: VmSpec) -> str:
     if not vm.kept_snapshots or _disks(vm.spec) == _disks(spec):
         return ""
     names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
-    return f"VM {vm.name} has the snapshots {names}, which hold its volumes: delete them first"
+    return (
+        f"VM {vm.name} has the snapshots {names}, which include its volumes: delete the snapshots "
+        "first"
+    )
 
 
 def _disks(spec: VmSpec) -> set[tuple[str, bool]]:
@@ -167,7 +170,7 @@ def _as_decided(state: ClusterState, uuid: str, revision: int) -> VmRecord:
     if vm.deleting:
         raise Refused(Code.FAILED_PRECONDITION, f"VM {vm.name} is being deleted", field="name")
     if vm.revision != revision:
-        raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
+        raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     permits.check_idle(state, vm)
     return vm
 

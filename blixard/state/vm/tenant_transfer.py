@@ -45,8 +45,8 @@ def why_not(state: ClusterState, vm: VmRecord) -> str:
         return ""
     volumes = ", ".join(vm.detaching)
     return (
-        f"the guest of VM {vm.name} may still have the volume {volumes}, which stays with tenant "
-        f"{vm.owner}: detach it first, and move the VM once it is let go"
+        f"the guest of VM {vm.name} may still use the volume {volumes}, which stays with tenant "
+        f"{vm.owner}: detach the volume, and transfer the VM after the guest has released it"
     )
 
 

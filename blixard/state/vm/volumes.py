@@ -6,7 +6,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model import command as c
-from blixard.model.errors import Code
+from blixard.model.errors import Code, Reason
 from blixard.model.record import VmRecord
 from blixard.model.volume import VolumeRecord, VolumeReport
 from blixard.state.cluster import ClusterState
@@ -26,13 +26,14 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> Ste
     """Grow a volume, if the volume has not changed since the proposer's decision."""
     volume = _known(state, body.name)
     if volume.revision != body.expect_revision:
-        raise Refused(Code.CONFLICT, f"volume {volume.name} changed meanwhile")
+        raise Refused(Code.CONFLICT, f"volume {volume.name} was changed concurrently")
     if volume.deleting:
         raise Refused(Code.FAILED_PRECONDITION, f"volume {volume.name} is being deleted")
     if body.size_mib < volume.size_mib:
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"{body.size_mib} MiB are fewer than volume {volume.name} has: it only grows",
+            f"{body.size_mib} MiB is less than the size of volume {volume.name}: a volume cannot "
+            "shrink",
             field="size_mib",
         )
     return _grown(state, volume, body.size_mib), volume.name
@@ -42,13 +43,13 @@ def delete(state: ClusterState, command: c.Command, body: c.DeleteVolume) -> Ste
     """Mark a volume for deletion, unless a VM holds the volume."""
     volume = _known(state, body.name)
     if volume.revision != body.expect_revision:
-        raise Refused(Code.CONFLICT, f"volume {volume.name} changed meanwhile")
+        raise Refused(Code.CONFLICT, f"volume {volume.name} was changed concurrently")
     if (vm := state.volume_holder(volume.name)) is not None:
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"volume {volume.name} is attached to VM {vm.name}: detach it first"
             if any(disk.volume == volume.name for disk in vm.spec.disks)
-            else f"the guest of VM {vm.name} has not let go of volume {volume.name} yet",
+            else f"the guest of VM {vm.name} has not released volume {volume.name} yet",
             field="name",
         )
     gone = replace(volume, deleting=True, revision=volume.revision + 1)
@@ -85,7 +86,7 @@ def release(state: ClusterState, command: c.Command, body: c.ReleaseVolumes) -> 
     """Record that the guest has released all volumes that were removed from the VM's spec."""
     vm = permits.known(state, body.uuid)
     if vm.config_revision != body.config_revision:
-        raise Refused(Code.CONFLICT, f"VM {vm.name} changed meanwhile")
+        raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     return vm_table.put(state, replace(vm, detaching=UNSET)), vm.uuid
 
 
@@ -98,7 +99,7 @@ def tie(
     """
     if new.cdrom_sha256 is not UNSET and state.image_by_content(new.cdrom_sha256) is None:
         raise Refused(
-            Code.CONFLICT, f"image {new.spec.cdrom} was deleted meanwhile", field="spec.cdrom"
+            Code.CONFLICT, f"image {new.spec.cdrom} was deleted concurrently", field="spec.cdrom"
         )
     if not new.spec.disks and (old is None or not old.spec.disks):
         return state, new
@@ -108,7 +109,7 @@ def tie(
     for disk in new.spec.disks:
         volume = _attachable(state, disk.volume, new, holders.get(disk.volume))
         if disk.size_mib < volume.size_mib:
-            raise Refused(Code.CONFLICT, f"volume {volume.name} grew meanwhile")
+            raise Refused(Code.CONFLICT, f"volume {volume.name} was resized concurrently")
         if disk.size_mib > volume.size_mib:
             state = _put(state, _larger(volume, disk.size_mib))
     return state, _with_detaching(old, new)
@@ -119,7 +120,7 @@ def _attachable(
 ) -> VolumeRecord:
     volume = state.volumes.get(name)
     if volume is None or volume.deleting or volume.node != vm.node:
-        raise Refused(Code.CONFLICT, f"volume {name} changed meanwhile", field="spec.disks")
+        raise Refused(Code.CONFLICT, f"volume {name} was changed concurrently", field="spec.disks")
     if volume.tenant != vm.tenant:
         raise Refused(
             Code.FAILED_PRECONDITION,
@@ -128,7 +129,9 @@ def _attachable(
         )
     if holder is not None and holder.uuid != vm.uuid:
         raise Refused(
-            Code.CONFLICT, f"VM {holder.name} has volume {name} meanwhile", field="spec.disks"
+            Code.CONFLICT,
+            f"volume {name} was attached to VM {holder.name} concurrently",
+            field="spec.disks",
         )
     return volume
 
@@ -166,11 +169,17 @@ def _larger(volume: VolumeRecord, size_mib: int) -> VolumeRecord:
 def _added(state: ClusterState, volume: VolumeRecord, field: str) -> ClusterState:
     if (other := state.volumes.get(volume.name)) is not None:
         being = "is being deleted" if other.deleting else "exists already"
-        raise Refused(Code.ALREADY_EXISTS, f"volume {volume.name} {being}", field=field)
+        raise Refused(
+            Code.ALREADY_EXISTS,
+            f"volume {volume.name} {being}",
+            field=field,
+            reason=Reason.NAME_IN_USE,
+            key=volume.name,
+        )
     if volume.node not in state.nodes:
         raise Refused(Code.CONFLICT, f"node {volume.node} is not a member")
     if volume.deleting or volume.report != VolumeReport():
-        raise Refused(Code.INVALID_ARGUMENT, "a new volume has no history")
+        raise Refused(Code.INVALID_ARGUMENT, "a new volume must be in its initial state")
     return _put(state, replace(volume, created_at_ms=state.clock_ms))
 
 

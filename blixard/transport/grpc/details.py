@@ -19,7 +19,10 @@ def details_of(error: BlixardError, status: int) -> bytes:
     from google.rpc import error_details_pb2 as kinds  # noqa: PLC0415
     from google.rpc import status_pb2  # noqa: PLC0415
 
-    details: list[Any] = [kinds.ErrorInfo(reason=error.code.value.upper(), domain=DOMAIN)]
+    metadata = {"reason": error.reason} if error.reason else {}
+    details: list[Any] = [
+        kinds.ErrorInfo(reason=error.code.value.upper(), domain=DOMAIN, metadata=metadata)
+    ]
     if error.field:
         violation = kinds.BadRequest.FieldViolation(field=error.field, description=error.message)
         details.append(kinds.BadRequest(field_violations=[violation]))

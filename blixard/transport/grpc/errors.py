@@ -17,6 +17,7 @@ from blixard.transport.unreachable import unavailable
 
 CODE_KEY = "blixard-code"
 FIELD_KEY = "blixard-field"
+REASON_KEY = "blixard-reason"
 RETRY_AFTER_KEY = "blixard-retry-after"
 
 _STATUS = {code: grpc.StatusCode[name] for code, name in GRPC_STATUS.items()}
@@ -42,10 +43,14 @@ def status_of(
     trailing: list[tuple[str, str | bytes]] = [(CODE_KEY, error.code.value)]
     if field:
         trailing.append((FIELD_KEY, quote(field, safe=".[]_-")))
+    if error.reason:
+        trailing.append((REASON_KEY, error.reason))
     if error.retry_after is not None:
         trailing.append((RETRY_AFTER_KEY, repr(float(error.retry_after))))
     if len(quote(message, safe=" ")) <= _DETAILED_BYTES_MAX:
-        shortened = BlixardError(error.code, message, field=field, retry_after=error.retry_after)
+        shortened = BlixardError(
+            error.code, message, field=field, retry_after=error.retry_after, reason=error.reason
+        )
         trailing.append((DETAILS_KEY, details_of(shortened, status.value[0])))
     return status, message, tuple(trailing)
 
@@ -70,6 +75,7 @@ def error_of(
         details,
         field=unquote(metadata.get(FIELD_KEY, "")),
         retry_after=None if retry_after is None else float(retry_after),
+        reason=metadata.get(REASON_KEY, ""),
     )
 
 

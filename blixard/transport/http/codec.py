@@ -36,6 +36,7 @@ class ErrorBody(msgspec.Struct, frozen=True, kw_only=True):
     message: str
     field: str = ""
     retry_after: float | None = None
+    reason: str | msgspec.UnsetType = msgspec.UNSET
 
 
 class ErrorReply(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,6 +54,7 @@ def encode_error(error: BlixardError) -> bytes:
                 message=error.message,
                 field=error.field,
                 retry_after=error.retry_after,
+                reason=error.reason or msgspec.UNSET,
             )
         )
     )
@@ -73,6 +75,7 @@ def decode_error(data: bytes) -> BlixardError | None:
         body.message,
         field=body.field,
         retry_after=body.retry_after,
+        reason=body.reason or "",
     )
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from blixard.model.errors import Code
+from blixard.model.errors import Code, Reason
 from blixard.schema.json_schema import Json, reference
 from blixard.transport.http.codec import JSON
 from blixard.transport.status import HTTP_STATUS, TOO_LONG, TOO_OFTEN
@@ -58,6 +58,14 @@ SCHEMAS: Json = {
                 "type": ["number", "null"],
                 "format": "double",
                 "description": "Seconds after which a retry makes sense.",
+            },
+            "reason": {
+                "type": "string",
+                "description": (
+                    "Identifies the cause where `code` and `field` do not. Later versions add "
+                    "values."
+                ),
+                "examples": [reason.value for reason in Reason],
             },
         },
     },

@@ -66,6 +66,7 @@ class _Error(msgspec.Struct, frozen=True, array_like=True):
     message: str
     field: str = ""
     retry_after: float | None = None
+    reason: str = ""
 
 
 _PREFIX = struct.Struct(">BI")
@@ -104,7 +105,7 @@ def failure(error: BlixardError) -> bytes:
     """Encode an error frame."""
     text = _sendable(error.message[:_MESSAGE_CHARACTERS_MAX])
     field = _sendable(error.field[:_FIELD_CHARACTERS_MAX])
-    content = _encode(_Error(error.code.value, text, field, error.retry_after))
+    content = _encode(_Error(error.code.value, text, field, error.retry_after, error.reason))
     return _pack(Frame.ERROR, len(content)) + content
 
 
@@ -132,6 +133,7 @@ def error_of(content: bytes) -> BlixardError:
         decoded.message,
         field=decoded.field,
         retry_after=decoded.retry_after,
+        reason=decoded.reason,
     )
 
 
