@@ -1,4 +1,4 @@
-"""The legs of a test run: which failures are looked at again, and what becomes of them."""
+"""Tests the legs of a test run: which failed tests are retried, and how results are reported."""
 
 import sys
 from pathlib import Path
@@ -7,7 +7,7 @@ import pytest
 
 from tests.scripts.test_lib import bash
 
-UNSTEADY = """
+FLAKY = """
 from pathlib import Path
 def test_steady(): pass
 def test_first_time_fails():
@@ -19,32 +19,40 @@ def test_first_time_fails():
 BROKEN = "def test_broken(): assert False\n"
 
 
-def run(directory: Path, **tests: str) -> list[str]:
-    """The closing table of one suite and its second chance; and the exit code."""
+def run(directory: Path, folder: str = ".", **tests: str) -> list[str]:
+    """Run one suite and its retry. Return the closing table, followed by "failed" on failure."""
+    (directory / folder).mkdir(parents=True, exist_ok=True)
     for name, text in tests.items():
-        (directory / f"test_{name}.py").write_text(text)
-    done = bash(
+        (directory / folder / f"test_{name}.py").write_text(text)
+    result = bash(
         f"cd {directory}; SELECTED=; leg one suite {sys.prefix} s -p no:randomly;"
-        f"once_more {sys.prefix} s one; show_legs || echo failed",
-        PYTEST_DISABLE_PLUGIN_AUTOLOAD="1",  # these tests need none, and they load for a second
+        f"retry_failed {sys.prefix} s one; show_legs || echo failed",
+        PYTEST_DISABLE_PLUGIN_AUTOLOAD="1",  # these tests need no plugins, which load for a second
     )
-    return done.stdout[done.stdout.index("result ") :].splitlines()
+    return result.stdout[result.stdout.index("result ") :].splitlines()
 
 
-def test_what_passes_alone_is_unsteady(tmp_path: Path) -> None:
-    table = run(tmp_path, unsteady=UNSTEADY)
-    assert table[1].startswith("unsteady")
+def test_a_test_that_passes_when_retried_is_reported_as_flaky(tmp_path: Path) -> None:
+    table = run(tmp_path, flaky=FLAKY)
+    assert table[1].startswith("flaky")
     assert table[2].split()[0] == "passed"
-    assert "again, alone: 1 of one" in table[2]
+    assert "retry of 1 of one" in table[2]
     assert table[-4:-2] == [
-        "1 only at a second try, to be mended:",
-        "  test_unsteady.py::test_first_time_fails",
+        "1 passed only when retried; find the cause:",
+        "  test_flaky.py::test_first_time_fails",
     ]
     assert table[-1] == "2 passed, 0 failed"
 
 
+@pytest.mark.parametrize("folder", ["tests/consensus/raft", "tests/system/sim"])
+def test_consensus_and_simulation_tests_are_not_retried(tmp_path: Path, folder: str) -> None:
+    table = run(tmp_path, folder, flaky=FLAKY)
+    assert table[1].startswith("FAILED")
+    assert table[-2:] == ["0 passed, 1 failed", "failed"]
+
+
 @pytest.mark.parametrize(
-    ("text", "again"),
+    ("text", "retried"),
     [
         pytest.param(BROKEN, True, id="fails again"),
         pytest.param("import nothing_like_that\n", False, id="cannot be collected"),
@@ -54,8 +62,8 @@ def test_what_passes_alone_is_unsteady(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_what_is_broken_stays_failed(tmp_path: Path, text: str, again: bool) -> None:
-    table = run(tmp_path, unsteady=UNSTEADY, broken=text)
+def test_a_broken_suite_stays_failed(tmp_path: Path, text: str, retried: bool) -> None:
+    table = run(tmp_path, flaky=FLAKY, broken=text)
     assert table[1].startswith("FAILED")
-    assert any("again, alone" in line for line in table) == again
+    assert any("retry of" in line for line in table) == retried
     assert table[-1] == "failed"
