@@ -8,7 +8,6 @@ from functools import partial
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
-from blixard.config.settings import Settings
 from blixard.consensus.storage.raft.identity import change_role
 from blixard.daemon.joining import staging
 from blixard.daemon.node import Node
@@ -21,17 +20,15 @@ RETRY_SECONDS = 1.0
 
 
 class Mover:
-    """Implements `blixard.services.base.context.Moves` for `node`, which is assigned after
-    construction.
+    """Implements `blixard.services.base.ports.Moves`.
 
     `staged` is set when the node must stop. The caller then calls `decide` and restarts the daemon.
     """
 
-    node: Node
-
-    def __init__(self, settings: Settings) -> None:
-        self._settings = settings
-        self._data = Path(settings.node.data_dir)
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self._settings = node.settings
+        self._data = node.data_dir
         self._to = ""
         self._agent: bool | None = None
         self.staged = asyncio.Event()
@@ -41,12 +38,12 @@ class Mover:
         from blixard.daemon.joining.joiner import Joiner  # noqa: PLC0415 - rarely needed
 
         # Use the log's identity: a host that was admitted but never served has no state.
-        left, before = self.node.identity.cluster_id, self.node.reason
-        self.node.reason = "joining another cluster"
+        left, before = self._node.identity.cluster_id, self._node.reason
+        self._node.reason = "joining another cluster"
         try:
             identity = await Joiner(self._settings, left=left).stage(addresses, token)
         except BaseException:
-            self.node.reason = before
+            self._node.reason = before
             raise
         self._to = identity.cluster_id
         self.staged.set()
@@ -56,33 +53,33 @@ class Mover:
         """As Moves.leave."""
         try:
             await in_thread(
-                partial(staging.stage_alone, self._data, left=self.node.identity.cluster_id)
+                partial(staging.stage_alone, self._data, left=self._node.identity.cluster_id)
             )
         except OSError as error:
             raise _unwritable(self._data, error) from error
-        self.node.reason = "leaving its cluster"
+        self._node.reason = "leaving its cluster"
         self.staged.set()
 
     async def follow_role(self) -> None:
         """Request a restart when the node's role changes to or from agent."""
-        async for _ in self.node.consensus.watch():
+        async for _ in self._node.consensus.watch():
             while self._has_other_role():
                 try:
                     # The local state may be stale, and a voter must not leave by mistake.
-                    await self.node.consensus.read_index()
+                    await self._node.consensus.read_index()
                 except BlixardError:
                     await asyncio.sleep(RETRY_SECONDS)
                     continue
                 if self._has_other_role():
-                    self._agent = not self.node.engine.identity.agent
-                    self.node.reason = "changing its role in the cluster"
+                    self._agent = not self._node.engine.identity.agent
+                    self._node.reason = "changing its role in the cluster"
                     self.staged.set()
                     return
 
     def _has_other_role(self) -> bool:
-        engine = self.node.engine
+        engine = self._node.engine
         number, agent = engine.identity.node_id, engine.identity.agent
-        member = self.node.state.member_of(number)
+        member = self._node.state.member_of(number)
         if member is None or (member.role is MemberRole.AGENT) is agent:
             return False
         configuration = engine.standing().configuration
@@ -96,7 +93,7 @@ class Mover:
         if self._agent is not None:
             change_role(self._data / "raft", agent=self._agent)
             return
-        state = self.node.state
+        state = self._node.state
         another = self._to not in ("", state.cluster_id)
         if another and (why := why_not_entered(state, self._settings.node.name)):
             raise BlixardError(Code.FAILED_PRECONDITION, why)

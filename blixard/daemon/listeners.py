@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import shutil
 import ssl
-from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 import structlog
 
 from blixard.config.settings import Settings
 from blixard.daemon.host import facts as host
-from blixard.model.errors import BlixardError, Code
 from blixard.observability.metrics import Metrics
-from blixard.security.pki import NodeCredentials
-from blixard.security.sandbox import CONFINERS
+from blixard.security.pki import NodeCredentials, server_ssl_context
 from blixard.services.base.call import Dispatcher
 from blixard.transport.admission import Admission
 from blixard.transport.calls import Observer
@@ -36,31 +32,20 @@ class Listeners:
 
     The Unix sockets open first because they need only the settings. HTTP is always enabled;
     `transport.mode` selects the other listeners.
-
-    :param admission: creates the authenticator for members that call over QUIC.
-    :param answer: returns the handler for their Raft streams.
     """
 
-    def __init__(
-        self,
-        settings: Settings,
-        dispatcher: Dispatcher,
-        metrics: Metrics,
-        admission: Callable[[], Admission],
-        answer: Callable[[], Answer],
-    ) -> None:
+    def __init__(self, settings: Settings, dispatcher: Dispatcher, metrics: Metrics) -> None:
         self._settings = settings
+        self._dispatcher = dispatcher
+        self._metrics = metrics
         http, grpc = settings.transport.http, settings.transport.grpc
-        observer = _observer(metrics, dispatcher)
+        observer = self._observer = _observer(metrics, dispatcher)
         proxies = Proxies(settings.transport.trusted_proxies)
         limits = Limits(max_request_bytes=http.max_body_size)
         self._http = HttpServer(dispatcher, observer=observer, limits=limits, proxies=proxies)
-        limits = Limits(max_request_bytes=grpc.max_message_size)
+        limits = self._rpc_limits = Limits(max_request_bytes=grpc.max_message_size)
         self._grpc = GrpcServer(dispatcher, observer=observer, limits=limits, proxies=proxies)
         self._quic: QuicListener | None = None
-        self._make_quic: Callable[[], QuicListener] = lambda: _quic_listener(
-            settings, dispatcher, metrics, (admission(), answer()), observer, limits
-        )
         self._context: ssl.SSLContext | None = None
         self.addresses: dict[str, str] = {}
 
@@ -74,9 +59,16 @@ class Listeners:
             await self._grpc.listen_unix(grpc.unix_socket, group=group)
             self.addresses["grpc_unix"] = grpc.unix_socket
 
-    async def open(self, credentials: NodeCredentials, context: ssl.SSLContext) -> None:
-        """Listen for other hosts. :raises BlixardError: FAILED_PRECONDITION naming the address."""
-        self._context = context
+    async def open(
+        self, credentials: NodeCredentials, admission: Admission, answer: Answer
+    ) -> None:
+        """Listen for other hosts.
+
+        :param admission: authenticates the members that call over QUIC.
+        :param answer: handles the Raft streams of those members.
+        :raises BlixardError: FAILED_PRECONDITION naming the address.
+        """
+        context = self._context = server_ssl_context(credentials)
         name, port = _split(self._settings.transport.http.bind_address)
         port = await self._http.listen_tls(name, port, context)
         self.addresses["https"] = _shown(name, port)
@@ -87,7 +79,18 @@ class Listeners:
             )
             self.addresses["grpc"] = _shown(name, port)
         if self._settings.transport.serves_quic:
-            self._quic = self._make_quic()
+            # Importing QUIC only when it is enabled saves 10% of the startup time.
+            from blixard.daemon.peers.quic import QuicListener  # noqa: PLC0415
+
+            self._quic = QuicListener(
+                self._settings,
+                self._dispatcher,
+                admission,
+                answer,
+                observer=self._observer,
+                limits=self._rpc_limits,
+                on_refusal=lambda reason: self._metrics.peers_refused.labels(reason).inc(),
+            )
             self.addresses["quic"] = await self._quic.open(credentials)
 
     @property
@@ -125,26 +128,6 @@ class Listeners:
         await asyncio.gather(*(listener.close() for listener in listeners if listener is not None))
 
 
-def _quic_listener(
-    settings: Settings,
-    dispatcher: Dispatcher,
-    metrics: Metrics,
-    members: tuple[Admission, Answer],
-    observer: Observer,
-    limits: Limits,
-) -> QuicListener:
-    from blixard.daemon.peers.quic import QuicListener  # noqa: PLC0415 - saves 10% of startup time
-
-    return QuicListener(
-        settings,
-        dispatcher,
-        *members,
-        observer=observer,
-        limits=limits,
-        on_refusal=lambda reason: metrics.peers_refused.labels(reason).inc(),
-    )
-
-
 def _split(address: str) -> tuple[str, int]:
     """Split a validated ``HOST:PORT`` or ``[IPV6]:PORT`` into host and port."""
     name, _, port = address.rpartition(":")
@@ -164,13 +147,3 @@ def _observer(metrics: Metrics, dispatcher: Dispatcher) -> Observer:
         dispatcher.observe(wire, key, code)
 
     return observe
-
-
-def require_programs() -> None:
-    """Raise BlixardError (FAILED_PRECONDITION) if qemu-img or its sandbox tools are missing."""
-    needed = {"qemu-img": "qemu-utils"} | dict.fromkeys(CONFINERS, "util-linux")
-    for program, package in needed.items():
-        if shutil.which(program) is None:
-            raise BlixardError(
-                Code.FAILED_PRECONDITION, f"{program} is missing: install the package {package}"
-            )

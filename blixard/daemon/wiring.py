@@ -19,17 +19,19 @@ from blixard.daemon.cluster_switch import Mover
 from blixard.daemon.host import facts as host
 from blixard.daemon.host.directories import prepare
 from blixard.daemon.host.hypervisor import make_backend
+from blixard.daemon.host.programs import require_programs
 from blixard.daemon.joining.first import enter_first
-from blixard.daemon.listeners import Listeners, require_programs
+from blixard.daemon.joining.staging import first_members
+from blixard.daemon.listeners import Listeners
 from blixard.daemon.node import STOPPING, Node
 from blixard.daemon.peers.certificate import renewed
 from blixard.daemon.peers.certificate_renewal import Renewal
 from blixard.daemon.peers.connections import MemberListener, Switch
+from blixard.daemon.runtime import NodeRuntime, cancel_tasks, open_secrets
 from blixard.hypervisor.contract.backend import Backend
 from blixard.model.errors import BlixardError, Code
-from blixard.security.pki import NodeCredentials, ensure, server_ssl_context
+from blixard.security.pki import NodeCredentials, ensure
 from blixard.services.backup.restore_files import keep_tidy
-from blixard.services.pipeline import Pipeline
 from blixard.services.startup_gate import Front
 
 _log = structlog.get_logger(__name__)
@@ -41,39 +43,28 @@ class Daemon:
     """A running node. `start` returns when the node serves; `stop` leaves the guests running.
 
     `listening` is set once calls get a response, even if that only reports what startup waits for.
+    `runtime` is None until the node has the cluster state.
     """
 
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self._data = Path(settings.node.data_dir)
-        network = Switch()
-        self.mover = Mover(settings)
-        moves = Settled() if settings.consensus.engine == "etcd" else self.mover
-        self._node = self.mover.node = Node(settings, moves=moves, network=network)
-        self._members = MemberListener(settings, self._node, network)
-        self._node.ask = self._members.ask
-        self._node.locate = self._members.locate
-        self._members.on_move.append(self._moved)
+        self._network = Switch()
+        self._node = Node(settings, self._network)
+        self.mover = Mover(self._node)
+        self._moves = Settled() if settings.consensus.engine == "etcd" else self.mover
         self._front = Front(
             reason=lambda: self._node.reason,
-            stranded=self._stranded,
-            moves=moves,
+            stranded=lambda: self._connected and not self._node.state.cluster_id,
+            moves=self._moves,
             user_name=host.user_name,
         )
-        self._listeners = Listeners(
-            settings,
-            self._front,
-            self._node.metrics,
-            self._members.admission,
-            lambda: self._members.answer,
-        )
+        self._listeners = Listeners(settings, self._front, self._node.metrics)
         self.listening = asyncio.Event()
-        self._credentials_shown: NodeCredentials | None = None
-        self._pipeline: Pipeline | None = None
-        self._renewal: Renewal | None = None
-        self._tidying: asyncio.Task[None] | None = None
-        self._role: asyncio.Task[None] | None = None
-        self._announcement: asyncio.Task[None] | None = None
+        self.runtime: NodeRuntime | None = None
+        self._connected = False
+        # Components do not stop in the reverse order of their start: see `stop`.
+        self._stop_first, self._stop_last = AsyncExitStack(), AsyncExitStack()
 
     @property
     def addresses(self) -> dict[str, str]:
@@ -93,86 +84,101 @@ class Daemon:
 
         :raises BlixardError: with a message for the operator.
         """
+        node = self._node
         require_programs()
         await in_thread(partial(prepare, self.settings))
         await self._listeners.open_local()
         self.listening.set()
-        await enter_first(self.settings, self._node.wait_for)
-        await self._node.recover(self._connect)
-        credentials = self._credentials_shown
-        assert credentials is not None, "recover() connects"
-        self._renewal = Renewal(
+        await enter_first(self.settings, node.wait_for)
+        await node.open()
+        credentials = await in_thread(self._credentials)
+        members = await self._connect(credentials)
+        await node.wait_for_state()
+        runtime = await self._serve(members, credentials)
+        await runtime.start_local_loops(await self._open_backend(), self._listeners.address)
+        await node.wait_for_membership()
+        node.reason = ""
+        self._start_tasks(runtime)
+        _log.info("ready", node=self.settings.node.name, **self.addresses)
+
+    async def stop(self) -> None:
+        """Stop serving and finish work in progress. Guests keep running.
+
+        The listeners close before the components that serve their calls. The peer connections
+        close last, because a leader needs them to transfer leadership.
+        """
+        self._node.reason = STOPPING
+        async with self._stop_last as stack:
+            stack.push_async_callback(self._node.close)
+            if self.runtime is not None:
+                stack.push_async_callback(self.runtime.close)
+            stack.push_async_callback(self._listeners.close)
+            await self._stop_first.aclose()
+        _log.info("stopped", node=self.settings.node.name)
+
+    async def _connect(self, credentials: NodeCredentials) -> MemberListener:
+        """Open the network listeners, peers first. Early callers learn what startup waits for."""
+        known = await in_thread(partial(first_members, self._data))
+        members = MemberListener(self._node, credentials, known)
+        self._stop_last.push_async_callback(members.close)
+        await members.open(self._network)
+        members.on_removal.append(self._listeners.forget)
+        await self._listeners.open(credentials, members.admission(), members.wire.answer)
+        self._connected = True
+        return members
+
+    async def _serve(self, members: MemberListener, credentials: NodeCredentials) -> NodeRuntime:
+        """Build the runtime, route calls to it, and start what needs no hypervisor."""
+        node = self._node
+        renewal = Renewal(
             credentials,
             self._credentials,
-            self._adopt,
-            ask=self._ask_voter,
-            votes=self._members.votes,
-            now_ms=self._node.clocks.now_ms,
-            on_failure=self._node.on_failure,
+            partial(self._adopt, members),
+            ask=partial(self._ask_voter, members),
+            votes=members.votes,
+            now_ms=node.clocks.now_ms,
+            on_failure=node.on_failure,
         )
-        self._pipeline = await self._node.pipeline(
-            credentials.ca_fingerprint, self._renewal, self._members.transports
+        self._stop_first.push_async_callback(renewal.close)
+        members.on_move.append(lambda address: renewal.look())
+        runtime = self.runtime = NodeRuntime(
+            node,
+            members,
+            membership=node.engine,
+            secrets=await open_secrets(node),
+            certificates=renewal,
+            ca_sha256=credentials.ca_fingerprint,
+            moves=self._moves,
         )
-        self._front.serve(self._members.route(self._pipeline))
-        self._renewal.start()
-        self._node.take_part(self._members.address)
-        backend = await self._open_backend()
-        address = self._listeners.address
-        await self._node.run(backend, address, member_address=self._members.address)
-        work = keep_tidy(self._pipeline.core)
-        self._tidying = spawn(work, name="leftovers of restores", on_failure=self._node.on_failure)
+        self._stop_first.callback(runtime.pipeline.stopping.stop)
+        members.on_move.append(runtime.cluster_loops.members.moved)
+        members.wire.addresses.on_stray = runtime.cluster_loops.members.look
+        await runtime.open()
+        self._front.serve(members.route(runtime.pipeline))
+        renewal.start()
+        runtime.start_cluster_loops()
+        return runtime
+
+    def _start_tasks(self, runtime: NodeRuntime) -> None:
+        """Start the background tasks of a node that serves."""
+        on_failure = self._node.on_failure
+        work = keep_tidy(runtime.core)
+        task = spawn(work, name="leftovers of restores", on_failure=on_failure)
+        self._stop_first.callback(task.cancel)
         if self.settings.consensus.engine != "etcd":  # with etcd, all roles read the same log
-            work = self.mover.follow_role()
-            self._role = spawn(work, name="role", on_failure=self._node.on_failure)
+            task = spawn(self.mover.follow_role(), name="role", on_failure=on_failure)
+            self._stop_first.callback(task.cancel)
         if self.settings.transport.http.announce:
             from blixard.daemon.host.mdns import announce, failed  # noqa: PLC0415 - rarely used
 
             work = announce(self._node.identity, self._listeners.addresses["https"])
-            self._announcement = spawn(work, name="announcement", on_failure=failed)
-        _log.info("ready", node=self.settings.node.name, **self.addresses)
+            task = spawn(work, name="announcement", on_failure=failed)
+            self._stop_first.push_async_callback(cancel_tasks, [task])
 
-    async def stop(self) -> None:
-        """Stop serving and finish work in progress. Guests keep running."""
-        self._node.reason = STOPPING
-        async with AsyncExitStack() as stack:
-            stack.push_async_callback(self._members.close)
-            stack.push_async_callback(self._node.close)
-            if self._tidying is not None:
-                self._tidying.cancel()
-            if self._role is not None:
-                self._role.cancel()
-            stack.push_async_callback(self._listeners.close)
-            if self._renewal is not None:
-                stack.push_async_callback(self._renewal.close)
-            if self._pipeline is not None:
-                self._pipeline.stopping.stop()
-            if self._announcement is not None:
-                self._announcement.cancel()
-                await asyncio.wait([self._announcement])
-        _log.info("stopped", node=self.settings.node.name)
-
-    def _moved(self, address: str) -> None:
-        """Update the members table and the certificate with this host's new address."""
-        self._node.moved(address)
-        if self._renewal is not None:
-            self._renewal.look()
-
-    async def _connect(self) -> None:
-        """Open the network listeners, peers first. Early callers learn what startup waits for."""
-        credentials = await in_thread(self._credentials)
-        await self._members.open(credentials)
-        self._members.on_removal.append(self._listeners.forget)
-        await self._listeners.open(credentials, server_ssl_context(credentials))
-        self._credentials_shown = credentials
-
-    def _stranded(self) -> bool:
-        """Return whether a cluster has admitted this node but has not yet sent its state."""
-        return self._credentials_shown is not None and not self._node.state.cluster_id
-
-    def _adopt(self, credentials: NodeCredentials) -> None:
+    def _adopt(self, members: MemberListener, credentials: NodeCredentials) -> None:
         """Present a new certificate to clients and peers."""
         self._listeners.adopt(credentials)
-        self._members.adopt(credentials)
+        members.adopt(credentials)
 
     def _names(self) -> tuple[str, ...]:
         """Return the names by which members and clients reach this node, without duplicates."""
@@ -185,13 +191,13 @@ class Daemon:
         )
         return tuple(dict.fromkeys((*host.names(), *configured)))
 
-    async def _ask_voter(self) -> NodeCredentials:
+    async def _ask_voter(self, members: MemberListener) -> NodeCredentials:
         """Request a certificate from a voter, because this node cannot issue it."""
         return await renewed(
             self._data / "pki",
             identity=self._node.identity,
             names=self._names(),
-            ask=self._members.renew,
+            ask=members.renew,
         )
 
     def _credentials(self, *, anew: bool = False) -> NodeCredentials:

@@ -1,7 +1,8 @@
 """Implements the API methods and the request pipeline that every transport shares.
 
 Start with `blixard.services.pipeline` (the stages of a call), `blixard.services.handlers` (the
-handler of each method) and `blixard.services.base.context` (the context that handlers receive).
+handler of each method), `blixard.services.base.context` (the call context that a handler receives)
+and `blixard.services.base.node_context` (the components of the node that handlers use).
 
 A CreateVm call runs as follows:
 

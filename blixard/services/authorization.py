@@ -23,7 +23,7 @@ from blixard.services.authz.actions import (
 )
 from blixard.services.authz.authorizer import BEYOND_POLICIES, Judge
 from blixard.services.base.call import Call
-from blixard.services.base.context import Core
+from blixard.services.base.node_context import Core
 from blixard.services.base.resources import awaits_backups, images_used, resources, uses_own_key
 from blixard.services.images.records import leaves_shared
 

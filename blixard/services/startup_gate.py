@@ -15,7 +15,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.security import identity, policy
 from blixard.security.principal import Principal
 from blixard.services.base.call import Call, Dispatcher
-from blixard.services.base.context import Moves
+from blixard.services.base.ports import Moves
 from blixard.services.cluster.join import entered
 from blixard.services.pipeline import HEALTH
 from blixard.services.validation.stage import check

@@ -179,7 +179,7 @@ async def test_the_old_host_keeps_its_disks_and_reports_the_split_brain(
         assert "split brain" in await pair.run(command), command
     assert "split brain" in await pair.run("doctor --no-probe", None)
     assert (await pair.run("audit list -o json")).count("still_ran_on=node2") == 1
-    metrics = partial(pair.first.daemon._pipeline.metrics_text, local())
+    metrics = partial(pair.first.runtime.pipeline.metrics_text, local())
     assert b"blixard_cluster_split_brains 1.0" in await metrics()
     await client.delete_old_disk(old.id)
     await pair.until(lambda state: not state.old_disks)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from blixard.config import settings as s
+from blixard.consensus.raft.alone import Alone
 from blixard.consensus.storage.snapshot import Snapshot
 from blixard.daemon.cluster.bootstrap import NUMBERS
 from blixard.daemon.node import Node
@@ -21,7 +22,7 @@ COMMANDS = [base64.b64decode(line.split()[1]) for line in HISTORY.read_text().sp
 
 
 def node(root: Path) -> Node:
-    return Node(s.Settings(node=s.Node(name="n1", data_dir=str(root))))
+    return Node(s.Settings(node=s.Node(name="n1", data_dir=str(root))), Alone())
 
 
 @pytest.fixture
@@ -47,7 +48,8 @@ async def test_a_log_of_0_2_goes_on_as_that_of_a_cluster_of_one(
     identities = set()
     for _ in range(2):
         now = node(tmp_path)
-        await now.recover()
+        await now.open()
+        await now.wait_for_state()
         assert codec.digest(now.state) == codec.digest(old.state)
         identity = now.engine.identity
         identities.add(identity.node_id)
@@ -59,7 +61,8 @@ async def test_a_log_of_0_2_goes_on_as_that_of_a_cluster_of_one(
 
 async def test_a_new_node_founds_a_cluster_and_has_a_number(tmp_path: Path) -> None:
     now = node(tmp_path)
-    await now.recover()
+    await now.open()
+    await now.wait_for_state()
     assert now.state.cluster_id == now.engine.identity.cluster_id != ""
     assert 1 <= now.engine.identity.node_id <= NUMBERS
     await now.close()
@@ -68,7 +71,7 @@ async def test_a_new_node_founds_a_cluster_and_has_a_number(tmp_path: Path) -> N
 async def test_a_node_with_certificates_and_no_log_does_not_start(tmp_path: Path) -> None:
     (tmp_path / "pki").mkdir()
     with pytest.raises(BlixardError, match="its state is empty") as refused:
-        await node(tmp_path).recover()
+        await node(tmp_path).open()
     assert refused.value.code is Code.FAILED_PRECONDITION
     assert "do not put an older copy in its place" in refused.value.message
     assert not (tmp_path / "raft").exists()

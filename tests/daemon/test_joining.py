@@ -57,7 +57,7 @@ def joiner(root: Path, name: str = "second", address: str = HOST) -> Joiner:
 
 async def denied(first: Founder) -> list[AuditEvent]:
     """What the audit log has of calls that were refused."""
-    trail = first.node._audit
+    trail = first.node.audit
     await asyncio.to_thread(trail.flush)
     return [
         event for event in await asyncio.to_thread(lambda: list(trail.read())) if event.code != "ok"
@@ -309,10 +309,9 @@ async def test_a_voter_renews_what_a_learner_cannot(first: Founder, tmp_path: Pa
 
     async def ask(request: r.RenewCertificateRequest, asked: str = "second") -> Any:
         """As the members' listener hands it on: who asked is in the certificate."""
-        assert first.daemon._pipeline is not None
         method = BY_KEY["ClusterService/RenewCertificate"]
         call = Call(method=method, request=request, principal=local(), wire="peer", asked=asked)
-        return await first.daemon._pipeline.unary(call)
+        return await first.runtime.pipeline.unary(call)
 
     before = pki.ensure(keys, identity=who, names=["renamed"], now=now)
     assert before.due

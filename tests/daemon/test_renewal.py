@@ -6,6 +6,7 @@ import asyncio
 import ssl
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -18,7 +19,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.observability.metrics import Metrics
 from blixard.security import authority
 from blixard.security.node_identity import NodeIdentity
-from blixard.security.pki import NodeCredentials, ensure, server_ssl_context
+from blixard.security.pki import NodeCredentials, ensure
 from blixard.transport.admission import Admission
 from tests.support.founder import founder
 from tests.support.node import InProcessNode
@@ -33,6 +34,13 @@ def never(error: BaseException) -> None:
 
 def never_adopted(_: NodeCredentials) -> None:
     raise AssertionError("there is no other certificate")
+
+
+async def no_issuer() -> NodeCredentials:
+    raise BlixardError(Code.UNAVAILABLE, "there is no other member that could issue one")
+
+
+renewal_of = partial(Renewal, on_failure=never, ask=no_issuer, votes=lambda: False)
 
 
 def never_refused(reason: str) -> None:
@@ -74,14 +82,8 @@ async def listeners(tmp_path: Path) -> AsyncIterator[Listeners]:
             http=s.Http(bind_address="127.0.0.1:0", unix_socket=str(tmp_path / "h")),
         ),
     )
-    admission = Admission(
-        NodeIdentity(cluster_id="c1", name="n1", number=1),
-        incarnation=1,
-        admits=lambda *_: False,
-        on_refusal=never_refused,
-    )
     metrics = Metrics(version="1", node="n1")
-    opened = Listeners(settings, node.pipeline, metrics, lambda: admission, lambda: never_answered)
+    opened = Listeners(settings, node.pipeline, metrics)
     yield opened
     await opened.close()
     await node.stop()
@@ -102,8 +104,14 @@ async def test_a_certificate_that_becomes_due_is_replaced(
 ) -> None:
     clock = Clock(tmp_path)
     first = clock.ensure()
-    await listeners.open(first, server_ssl_context(first))
-    renewal = Renewal(first, clock.ensure, listeners.adopt, on_failure=never)
+    admission = Admission(
+        NodeIdentity(cluster_id="c1", name="n1", number=1),
+        incarnation=1,
+        admits=lambda *_: False,
+        on_refusal=never_refused,
+    )
+    await listeners.open(first, admission, never_answered)
+    renewal = renewal_of(first, clock.ensure, listeners.adopt)
     before = await shown(listeners)
     assert before[0] == before[1]
     await renewal.check()
@@ -124,11 +132,10 @@ async def test_it_looks_by_itself_until_it_is_closed(tmp_path: Path) -> None:
     first = clock.ensure()
     clock.now = NOW + timedelta(days=300)
     loop = asyncio.get_running_loop()
-    renewal = Renewal(
+    renewal = renewal_of(
         first,
         clock.ensure,
         lambda _: loop.call_soon_threadsafe(adopted.set),
-        on_failure=never,
         every_seconds=0.01,
     )
     renewal.start()
@@ -140,7 +147,7 @@ async def test_it_looks_by_itself_until_it_is_closed(tmp_path: Path) -> None:
 async def test_it_is_renewed_on_request_for_all_who_ask_and_whoever_goes(tmp_path: Path) -> None:
     clock, adopted = Clock(tmp_path), list[NodeCredentials]()
     first = clock.ensure()
-    renewal = Renewal(first, clock.ensure, adopted.append, on_failure=never)
+    renewal = renewal_of(first, clock.ensure, adopted.append)
     gone = begin(renewal.renew())
     others = [begin(renewal.renew()) for _ in range(2)]
     await asyncio.sleep(0)  # all have asked
@@ -168,10 +175,10 @@ async def test_who_waits_for_another_member_hears_of_the_end(tmp_path: Path) -> 
         await asyncio.Event().wait()
         raise AssertionError("the event was never set")
 
-    alone = Renewal(first, clock.ensure, never_adopted, on_failure=never)
+    alone = renewal_of(first, clock.ensure, never_adopted)
     with pytest.raises(BlixardError, match="no other member"):
         await alone.renew()
-    renewal = Renewal(first, clock.ensure, never_adopted, on_failure=never, ask=silent)
+    renewal = renewal_of(first, clock.ensure, never_adopted, ask=silent)
     async with asyncio.timeout(60):
         waiting = begin(renewal.renew())
         await asked.wait()
@@ -183,8 +190,8 @@ async def test_who_waits_for_another_member_hears_of_the_end(tmp_path: Path) -> 
 async def test_a_full_disk_does_not_end_the_daemon(tmp_path: Path) -> None:
     async with founder(tmp_path) as first:
         (tmp_path / "data" / ".ca.pem.new").mkdir()  # in the way of every write
-        renewal = first.daemon._renewal
-        assert renewal is not None
+        renewal = first.runtime.core.cluster_ports.certificates
+        assert isinstance(renewal, Renewal)
         await renewal.check()
         (tmp_path / "data" / "ca.pem").unlink()
         with pytest.raises(BlixardError, match="cannot write the CA"):
@@ -199,11 +206,10 @@ async def test_a_certificate_of_a_clock_that_was_ahead_is_replaced_when_that_is_
     clock.ensure()  # makes the CA
     clock.now = NOW + timedelta(days=40)
     first, adopted = clock.ensure(anew=True), asyncio.Event()
-    renewal = Renewal(
+    renewal = renewal_of(
         first,
         clock.ensure,
         lambda _: adopted.set(),
-        on_failure=never,
         now_ms=lambda: int(clock.now.timestamp() * 1000),
     )
     renewal.start()

@@ -13,7 +13,7 @@ import pytest
 from blixard.client.aio import AsyncClient
 from blixard.model.schedule import BackupScheduleSpec, RunState, ScheduledVm
 from blixard.model.vm import VmSpec, WaitCondition
-from blixard.services.backup import scheduled_runs
+from blixard.reconcile.backup import scheduled_runs
 from tests.collection.test_rolling_live import Cluster, cluster, put_vms
 from tests.support.daemon import DaemonProcess, scratch_directory
 
@@ -77,11 +77,11 @@ async def test_each_node_takes_its_own_and_that_of_a_vm_that_comes(
 ) -> None:
     begun, moved, take = asyncio.Event(), asyncio.Event(), scheduled_runs.take_backup
 
-    async def held(core: Any, *arguments: Any, **more: Any) -> Any:
-        if core.node == "node1":
+    async def held(ports: Any, *arguments: Any, **more: Any) -> Any:
+        if ports.node == "node1":
             begun.set()
             await moved.wait()
-        return await take(core, *arguments, **more)
+        return await take(ports, *arguments, **more)
 
     monkeypatch.setattr(scheduled_runs, "take_backup", held)
     async with AsyncClient(cluster.endpoints["node2"], timeout=60) as client:

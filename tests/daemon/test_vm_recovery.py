@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from blixard.client.aio import AsyncClient
-from blixard.daemon.vm.loops import VmWork
 from blixard.hypervisor.fake import content
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code
 from blixard.model.standby import Protect
 from blixard.model.vm import Vm, VmState, WaitCondition
+from blixard.services.base.ports import GuestPorts
 from tests.collection.modules.conftest import result_of
 from tests.daemon.test_moves import MIB, command, root
 from tests.daemon.test_protection import made, until
@@ -59,15 +59,15 @@ async def copied(client: AsyncClient, disk: Path, data: bytes) -> tuple[Vm, dict
 async def test_a_host_that_has_lost_the_disk_needs_no_word(
     root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    end_guest, ended = VmWork.end_guest, []
+    power_off, ended = GuestPorts.power_off, []
 
-    async def too_slow_at_first(work: VmWork, uuid: str) -> None:
+    async def too_slow_at_first(guests: GuestPorts, uuid: str) -> None:
         ended.append(uuid)
         if len(ended) == 1:
             raise BlixardError(Code.DEADLINE_EXCEEDED, "the call has taken too long")
-        await end_guest(work, uuid)
+        await power_off(guests, uuid)
 
-    monkeypatch.setattr(VmWork, "end_guest", too_slow_at_first)
+    monkeypatch.setattr(GuestPorts, "power_off", too_slow_at_first)
     endpoint = f"unix://{root}/node2/api.sock"
     typed = partial(asyncio.to_thread, command, endpoint, "vm")
     task = partial(result_of, "vm_recover", endpoint=endpoint, name="web1", from_node="node1")

@@ -38,7 +38,7 @@ async def test_who_cannot_be_reached_is_refused_before_it_is_a_member(
     first: Founder, tmp_path: Path
 ) -> None:
     token, bound = await first.token(), free_address()
-    for given, why in ((NOBODY, "127.0.0.1:1: "), (first.daemon._members.address, "another host")):
+    for given, why in ((NOBODY, "127.0.0.1:1: "), (first.runtime.peers.address, "another host")):
         host = joiner(tmp_path, bind_address=bound, advertise_address=given)
         with pytest.raises(BlixardError, match=why) as caught:
             await host.stage([first.address()], token)

@@ -26,13 +26,13 @@ async def far(node: InProcessNode) -> AsyncIterator[ImageNode]:
     """n2, which alone has the image."""
     async with image_nodes(node, "n2") as made:
         await made["n2"].copies.bring(SHA, Priority.REPLICA)
-        await node.node.copies.give_up(SHA)
+        await node.runtime.core.image_ports.copies.give_up(SHA)
         assert node.state.images["tiny:1"].holders == ("n2",)
         yield made["n2"]
 
 
 def mover(node: InProcessNode) -> StoreMover:
-    found = node.node.image_mover
+    found = node.peers.mover
     assert isinstance(found, StoreMover)
     return found
 
@@ -120,14 +120,14 @@ async def test_an_import_keeps_its_file_until_it_is_recorded(
     node: InProcessNode, far: ImageNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The drop that comes at the same time is refused, and asks nobody."""
-    ports: CopyPorts = node.node.copies._ports
+    ports: CopyPorts = node.runtime.core.image_ports.copies._ports
     refusals = []
     commit = node.node.consensus.propose
 
     async def racing(payload: bytes) -> object:
         if b"put_image" in payload:
             with pytest.raises(BlixardError) as refusal:
-                await node.node.copies.give_up(SHA)
+                await node.runtime.core.image_ports.copies.give_up(SHA)
             refusals.append(refusal.value.message)
         return await commit(payload)
 

@@ -35,7 +35,7 @@ async def settled(node: InProcessNode, state: VmState, name: str = "web1") -> No
 
 async def quiet(node: InProcessNode) -> int:
     """Wait until each worker waits and the backend is not called for a while; the calls so far."""
-    work = node.node._guests.work
+    work = node.runtime.vm_loops
     assert work is not None
     while True:
         before = node.calls.total()
@@ -85,7 +85,7 @@ async def test_few_are_worked_on_at_a_time_and_the_rest_is_left_to_the_next_star
     for name in names:
         await node.apply(name, image="tiny", state=STARTED, memory_mib=64)
     await begun.reach(PLACES)
-    work = node.node._guests.work
+    work = node.runtime.vm_loops
     assert work is not None
     workers = list(work._vms._workers.values())
     async with asyncio.TaskGroup() as group:
@@ -308,7 +308,7 @@ async def test_interrupted_events_are_taken_up_again(
             yield event
 
     node.backend.events = events  # type: ignore[method-assign]
-    await node.node.run(node.backend, "127.0.0.1:1")
+    await node.start_local_loops()
     await node.apply(image="tiny", state=STARTED)
     await settled(node, VmState.RUNNING)
     await node.backend.pull_plug(node.vm("web1").uuid)

@@ -58,7 +58,7 @@ async def test_no_guest_starts_before_a_majority_was_heard(
     await node.start(serve=False)
     monkeypatch.setattr(node.node.consensus, "read_index", read_index)
     before = node.calls["observe"]
-    await node.node.run(node.backend, "127.0.0.1:1")
+    await node.start_local_loops()
     await asked.wait()
     asked.clear()
     await asked.wait()

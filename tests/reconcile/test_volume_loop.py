@@ -47,7 +47,7 @@ async def test_another_nodes_volumes_are_left_alone(node: InProcessNode) -> None
             c.Command(level=2, at_ms=1, proposer="n2", body=c.PutNode(node=NodeRecord(name="n2")))
         )
     )
-    await node.node._propose(c.CreateVolume(volume=other))
+    await node.node.propose(c.CreateVolume(volume=other))
     await create(node)
     await ready(node)
     assert node.state.volumes["far"].state is VolumeState.CREATING
@@ -89,7 +89,7 @@ async def test_a_removal_cut_off_is_finished(node: InProcessNode) -> None:
     (file,) = (node.root / "volumes").iterdir()
     await node.stop()
     await node.start(serve=False)
-    await node.node._propose(c.DeleteVolume(name="data", expect_revision=volume.revision))
+    await node.node.propose(c.DeleteVolume(name="data", expect_revision=volume.revision))
     file.unlink()  # removed, and killed before that was said
     await node.stop()
     await node.start()
@@ -106,5 +106,5 @@ async def test_a_namesake_made_at_once_has_a_file_of_its_own(node: InProcessNode
     assert first.uuid != second.uuid
     assert [path.stem for path in (node.root / "volumes").iterdir()] == [second.uuid]
     stale = c.RemoveVolume(name="data", uuid=first.uuid)
-    assert (await node.node._propose(stale)).code is Code.NOT_FOUND
+    assert (await node.node.propose(stale)).code is Code.NOT_FOUND
     assert node.state.volumes["data"] == second

@@ -51,7 +51,7 @@ async def alone(node: InProcessNode, who: Principal = ROOT) -> None:
 
 def audited(node: InProcessNode) -> list[tuple[str, str]]:
     """Chain and what it says, of each record about such a start."""
-    trail = node.node._audit
+    trail = node.node.audit
     trail.flush()
     found = [(event.chain, " ".join(event.fields)) for event in trail.read()]
     return [(chain, said) for chain, said in found if said.startswith("started ")]
@@ -93,7 +93,7 @@ async def test_a_start_that_fails_gives_no_permit(node: InProcessNode, voters: V
     await node.start(serve=False)
     voters = Voters(node, pytest.MonkeyPatch())
     voters.answer = False
-    await node.node.run(node.backend, "127.0.0.1:1")
+    await node.start_local_loops()
     node.fail = lambda operation, uuid: (
         BlixardError(Code.RESOURCE_EXHAUSTED, "no memory") if operation == "start" else None
     )

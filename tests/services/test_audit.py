@@ -207,7 +207,7 @@ async def test_a_log_that_was_moved_away_begins_anew_and_says_what_it_lacks(tmp_
 
 async def test_a_snapshot_waits_for_the_audit_log(node: InProcessNode) -> None:
     """Else a crash would take the entries that the chain lacks."""
-    trail = node.node._audit
+    trail = node.node.audit
     node.node._audit_writer._task.cancel()  # type: ignore[union-attr]
 
     def full() -> None:

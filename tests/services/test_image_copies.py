@@ -122,7 +122,7 @@ async def held_up(node: InProcessNode, nodes: dict[str, ImageNode]) -> Any:
     """The node's mover, to which the image is to come from n2 once its gate is open."""
     await nodes["n2"].copies.bring(SHA, Priority.REPLICA)
     await ask(node, "DropVmImageCopy")
-    mover: Any = node.node.image_mover
+    mover: Any = node.peers.mover
     mover.gate.clear()
     await ask(node, "PinVmImage", on=("n1",))
     return mover
@@ -157,13 +157,13 @@ async def test_who_watches_asks_idle_nodes_now_and_then(
     """There may be a thousand of them."""
     monkeypatch.setattr(image_transfers, "LOOK_SECONDS", 0.001)
     monkeypatch.setattr(image_transfers, "SIGN_OF_LIFE_SECONDS", 0.0)
-    asked, answer = Counter[str](), node.node.ask
+    asked, answer = Counter[str](), node.peers.answer
 
     async def counted(name: str, request: Value) -> Value:
         asked[name] += 1
         return await answer(name, request)
 
-    node.node.ask = counted
+    node.peers.answer = counted
     nodes["n2"].mover.away = {"n1"}
     await ask(node, "PinVmImage", on=("n2",))
     watched = node.stream("VmImageService/WatchImageTransfers", r.WatchImageTransfersRequest())

@@ -165,7 +165,7 @@ async def test_a_file_that_is_another_by_now_is_begun_anew(trusting: InProcessNo
 def trusting(empty: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> InProcessNode:
     """The node, which knows the authority of the tests' servers."""
     monkeypatch.setattr(
-        empty.pipeline.core.fetcher._connector, "_tls", certificates().client_context()
+        empty.pipeline.core.image_ports.fetcher._connector, "_tls", certificates().client_context()
     )
     return empty
 

@@ -310,7 +310,7 @@ async def test_a_start_removes_what_no_record_names(node: InProcessNode) -> None
 async def test_bytes_go_when_another_node_deletes_the_record(node: InProcessNode) -> None:
     following = begin(node.pipeline.arrivals.follow(node.node.consensus.watch))
     await asyncio.sleep(0)
-    await node.node._propose(c.DropImage(name="tiny", version="1"))
+    await node.node.propose(c.DropImage(name="tiny", version="1"))
     async with asyncio.timeout(60):
         while await stored(node):
             await asyncio.sleep(0.01)

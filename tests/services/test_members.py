@@ -168,7 +168,6 @@ async def test_a_backup_is_the_state_and_holds_no_secret(node: InProcessNode) ->
 
 
 async def test_an_engine_without_members_says_so(node: InProcessNode) -> None:
-    core = node.pipeline._core
-    object.__setattr__(core, "membership", None)
+    object.__setattr__(node.runtime.core.cluster_ports, "membership", None)
     refusal = await refused(node, "ListMembers", r.ListMembersRequest())
     assert refusal.code is Code.UNSUPPORTED

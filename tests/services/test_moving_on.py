@@ -17,7 +17,8 @@ from blixard.model.vm import Graphics
 from blixard.schema.methods import method
 from blixard.security.identity import local
 from blixard.services.base.call import Call
-from blixard.services.base.context import Core, Request
+from blixard.services.base.context import Request
+from blixard.services.base.node_context import Core
 from blixard.services.guest import migrated_sessions
 from blixard.services.guest.console import read_console
 from blixard.services.guest.console_handoff import moving_on
@@ -37,8 +38,7 @@ class Parts:
     def __init__(self, host: Host) -> None:
         self.node = host.name
         self.consensus = host.log.applied
-        self.console = host.backend.console
-        self.display = host.backend.display
+        self.hypervisor = lambda: host.backend
         self._host = host
 
     @property

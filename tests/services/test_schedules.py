@@ -24,9 +24,9 @@ from blixard.model.schedule import (
     ScheduledVm,
 )
 from blixard.model.vm import WaitCondition
+from blixard.reconcile.backup import scheduled_runs
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.scheduler.backup.ownership import took
-from blixard.services.backup import scheduled_runs
 from blixard.state.backup.schedules import run_of
 from tests.support.node import OUTER, ROLES, InProcessNode
 from tests.support.vm_backups import back_up, disk, init, limit_backups, listed, store_of

@@ -23,7 +23,7 @@ def damaged_on(node: InProcessNode) -> tuple[str, ...]:
 
 
 def gauge(node: InProcessNode) -> float | None:
-    node.node._update_gauges()
+    node.runtime._update_gauges()
     return node.node.metrics.registry.get_sample_value("blixard_images_damaged")
 
 
@@ -68,7 +68,7 @@ async def test_a_mark_from_before_this_version_is_reported(node: InProcessNode) 
 async def test_every_name_of_the_content_shows_it(node: InProcessNode) -> None:
     alias = r.ApplyVmImageRequest(name="alias", version="7", sha256=SHA)
     await node.call("VmImageService/ApplyVmImage", alias)
-    health = node.node._image_health
+    health = node.runtime.core.image_ports.health
     assert await health.report(SHA, damaged=True)
     assert not await health.report(SHA, damaged=True), "said once is enough"
     assert node.state.images["alias:7"].damaged_on == damaged_on(node) == ("n1",)
@@ -77,9 +77,9 @@ async def test_every_name_of_the_content_shows_it(node: InProcessNode) -> None:
 
 
 async def test_a_node_speaks_for_itself_alone(node: InProcessNode) -> None:
-    other = await node.node._propose(c.ReportImage(sha256=SHA, node="n2", damaged=True))
+    other = await node.node.propose(c.ReportImage(sha256=SHA, node="n2", damaged=True))
     assert other.code is Code.PERMISSION_DENIED
-    none = await node.node._propose(c.ReportImage(sha256="0" * 64, node="n1", damaged=True))
+    none = await node.node.propose(c.ReportImage(sha256="0" * 64, node="n1", damaged=True))
     assert (none.code, none.field) == (Code.NOT_FOUND, "sha256")
     assert damaged_on(node) == ()
 
@@ -97,7 +97,7 @@ async def test_scrubbing_can_be_switched_off(tmp_path: Path) -> None:
     os.utime(path, (1, 1))
     await again(node)
     (node.root / "images" / "damaged" / SHA).touch()
-    await node.node._image_health.follow()
+    await node.runtime.core.image_ports.health.follow()
     assert damaged_on(node) == ("n1",), "what is known is reported all the same"
     assert node.node.metrics.registry.get_sample_value("blixard_image_scrub_bytes_total") == 0
     await node.stop()

@@ -426,7 +426,7 @@ async def test_a_disc_is_a_raw_image_that_exists(node: InProcessNode) -> None:
     )
     from blixard.model import command as c
 
-    await node.node._propose(c.PutImage(image=qcow2))
+    await node.node.propose(c.PutImage(image=qcow2))
     said = await refused(
         Code.FAILED_PRECONDITION, "spec.cdrom", node.apply(image="tiny", cdrom="cow")
     )

@@ -9,7 +9,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from blixard.config import settings as s
-from blixard.daemon.node import Node, unix_ms
+from blixard.daemon.cluster.timekeeping import unix_ms
+from blixard.daemon.node import Node
+from blixard.daemon.runtime import NodeRuntime
 from blixard.daemon.wiring import Daemon
 from blixard.model import command as c
 from blixard.model.member import EnrolmentRecord, MemberRole
@@ -54,11 +56,15 @@ class Founder:
 
     async def start(self) -> None:
         await self.daemon.start()
-        assert self.daemon._pipeline is not None
-        self.ca_sha256 = self.daemon._pipeline._core.ca_sha256
+        self.ca_sha256 = self.runtime.core.ca_sha256
         async for _ in self.node.consensus.watch():
             if self.state.members:  # the membership loop has admitted the node
                 return
+
+    @property
+    def runtime(self) -> NodeRuntime:
+        assert self.daemon.runtime is not None
+        return self.daemon.runtime
 
     @property
     def state(self) -> ClusterState:
@@ -68,7 +74,7 @@ class Founder:
         return self.daemon.addresses[wire]
 
     async def do(self, body: c.Body) -> None:
-        outcome = await self.node._propose(body)
+        outcome = await self.node.propose(body)
         assert outcome.code is None, outcome
 
     async def token(

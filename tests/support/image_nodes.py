@@ -91,7 +91,7 @@ class StoreMover:
             stored.close()
 
     async def ask(self, node: str, request: Value) -> Value:
-        """Answer a query for a node's image replicas; see blixard.services.base.context.Ask."""
+        """Answer a query for a node's image replicas, as the node context's `Ask` does."""
         if not isinstance(request, r.ListVmImageCopiesRequest):
             raise BlixardError(Code.UNAVAILABLE, f"{node} has no services")
         whole = await self.confirm(request.sha256, (node,))
@@ -157,8 +157,8 @@ class ImageNode:
 async def image_nodes(first: InProcessNode, *names: str) -> AsyncIterator[dict[str, ImageNode]]:
     """Add image nodes next to the complete node n1. All nodes can fetch from each other."""
     stores = {"n1": first.images}
-    first.node.image_mover = mover = StoreMover("n1", stores)
-    first.node.ask = mover.ask
+    first.peers.mover = mover = StoreMover("n1", stores)
+    first.peers.answer = mover.ask
     made = {name: ImageNode(name, first, first.root / f"images-{name}", stores) for name in names}
     async with AsyncExitStack() as stack:
         for node in made.values():

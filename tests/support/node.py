@@ -13,9 +13,11 @@ from msgspec.structs import replace
 
 from blixard.aiokit.watermark import Watermark
 from blixard.config import settings as s
+from blixard.consensus.raft.alone import Alone
 from blixard.daemon.cluster.timekeeping import unix_ms
 from blixard.daemon.host.hypervisor import networks
 from blixard.daemon.node import Node
+from blixard.daemon.runtime import NodeRuntime, open_secrets
 from blixard.hypervisor.fake import FakeBackend, Faults
 from blixard.images.store import ImageStore
 from blixard.model import command as c
@@ -34,6 +36,7 @@ from blixard.services.pipeline import Pipeline
 from blixard.state import codec
 from blixard.state.cluster import ClusterState
 from tests.support.memory_members import MemoryLog, MemoryMember
+from tests.support.no_peers import NoCertificates, NoClusterSwitch, NoPeers
 
 ROLES = {role: Principal(kind="token", name=f"the-{role.value}", role=role) for role in Role}
 OUTER = ("role", "tenants", "request_id", "body")
@@ -74,6 +77,8 @@ class InProcessNode:
         )
         self.with_backups(str(root / "backups"))
         self.node: Node
+        self.peers: NoPeers
+        self.runtime: NodeRuntime
         self.pipeline: Pipeline
         self.backend: FakeBackend
 
@@ -86,27 +91,48 @@ class InProcessNode:
         """Start a new node on the existing files. Without `serve`, it does not manage VMs."""
         self.node = Node(
             self.settings,
+            Alone(),
             now_ms=lambda: unix_ms() + self.ahead_ms,
             on_failure=self.defects.append,
-            membership=MemoryMember(self.log, 1),
         )
-        await self.node.recover()
-        self.pipeline = await self.node.pipeline("ca")
+        await self.node.open()
+        await self.node.wait_for_state()
+        self.peers = NoPeers()
+        self.runtime = NodeRuntime(
+            self.node,
+            self.peers,
+            membership=MemoryMember(self.log, 1),
+            secrets=await open_secrets(self.node),
+            certificates=NoCertificates(),
+            ca_sha256="ca",
+            moves=NoClusterSwitch(),
+        )
+        await self.runtime.open()
+        self.pipeline = self.runtime.pipeline
         faults = Faults(failure=self._asked, ignores_power_button=lambda uuid: self.deaf)
         self.backend = FakeBackend(
             self.root / "fake", faults=faults, networks=networks(self.settings)
         )
         await self.backend.open()
         if serve:
-            await self.node.run(self.backend, "127.0.0.1:1", member_address="127.0.0.1:2")
+            await self.start_local_loops()
+            self.runtime.start_cluster_loops()
             await self.until(lambda: "n1" in self.state.members)
             # Wait for the node's capacity report, so that the state is stable when tests compare
             # it.
             older = self.state.level < c.PLACEMENT_LEVEL
             await self.until(lambda: older or "n1" in self.state.rooms)
 
+    async def start_local_loops(self) -> None:
+        """Manage VMs and serve calls, after a start without `serve`."""
+        await self.runtime.start_local_loops(self.backend, "127.0.0.1:1")
+        self.node.reason = ""
+
     async def stop(self) -> None:
-        await self.node.close()
+        try:
+            await self.runtime.close()
+        finally:
+            await self.node.close()
         await self.backend.close()
         assert not self.defects, self.defects
 
@@ -121,7 +147,7 @@ class InProcessNode:
 
     @property
     def images(self) -> ImageStore:
-        return self.node.images
+        return self.runtime.core.images
 
     def digest(self) -> str:
         return codec.digest(self.state)

@@ -36,15 +36,15 @@ _steps = msgspec.json.Decoder(_Failed | _Moved)
 
 def plant() -> None:
     """Patch this process's daemon to accept fetch requests once it runs."""
-    from blixard.daemon.node import Node  # imported only in the daemon's process
+    from blixard.daemon.runtime import NodeRuntime  # imported only in the daemon's process
 
-    run = Node.run
+    run = NodeRuntime.start_local_loops
 
-    async def run_and_serve(self: Node, *arguments: object, **options: object) -> None:
+    async def run_and_serve(self: NodeRuntime, *arguments: object, **options: object) -> None:
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             order = msgspec.json.decode(await reader.readline(), type=FetchOrder)
             try:
-                async with aclosing(self.image_mover.fetch(order)) as steps:
+                async with aclosing(self.peers.image_mover.fetch(order)) as steps:
                     async for step in steps:
                         writer.write(msgspec.json.encode(_Moved(step)) + b"\n")
                         await writer.drain()
@@ -52,10 +52,10 @@ def plant() -> None:
                 writer.write(msgspec.json.encode(_Failed(error.code, error.message)) + b"\n")
             writer.close()
 
-        await asyncio.start_unix_server(serve, _socket(Path(self.settings.node.run_dir)))
+        await asyncio.start_unix_server(serve, _socket(Path(self.node.settings.node.run_dir)))
         await run(self, *arguments, **options)  # type: ignore[arg-type]
 
-    Node.run = run_and_serve  # type: ignore[method-assign]
+    NodeRuntime.start_local_loops = run_and_serve  # type: ignore[method-assign]
 
 
 async def fetch(daemon: DaemonProcess, order: FetchOrder) -> AsyncIterator[Transfer]:

@@ -17,7 +17,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.governing import BackupAmounts
 from blixard.model.vm import WaitCondition
 from blixard.model.vm_backup import VmBackup
-from blixard.services.backup.create import take_backup
+from blixard.reconcile.backup.create import take_backup
 from tests.support.node import OUTER, InProcessNode
 
 BLOCK = 64 << 10
@@ -76,7 +76,9 @@ async def limit_backups(node: InProcessNode, tenant: str = "default", **limits: 
 async def with_known_backup(node: InProcessNode, name: str) -> None:
     """Initialize the store and back up a VM with the ID KNOWN_ID."""
     await init(node)
-    await take_backup(node.pipeline.core, node.vm(name).uuid, store="", backup_id=KNOWN_ID)
+    await take_backup(
+        node.pipeline.core.backup_ports, node.vm(name).uuid, store="", backup_id=KNOWN_ID
+    )
 
 
 async def back_up(node: InProcessNode, name: str = "web1", **fields: Any) -> VmBackup:

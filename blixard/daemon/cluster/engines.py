@@ -80,7 +80,7 @@ def make_engine(
 
 
 class Settled:
-    """`blixard.services.base.context.Moves` for an etcd node, which cannot change cluster while
+    """`blixard.services.base.ports.Moves` for an etcd node, which cannot change cluster while
     running.
     """
 

@@ -16,7 +16,7 @@ from blixard.reconcile.cluster.member_loop import MemberLoop, MemberPorts
 from blixard.reconcile.drain.deadline_loop import DeadlineLoop
 from blixard.reconcile.drain.loop import PlanLoop, PlanPorts
 from blixard.reconcile.drain.steps import Caps
-from blixard.services.base.context import Ask
+from blixard.services.base.node_context import Ask
 
 
 class Part:

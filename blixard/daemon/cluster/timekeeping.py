@@ -11,7 +11,7 @@ from blixard.model.member import MemberRecord
 from blixard.model.requests import HealthCheckReply, HealthCheckRequest
 from blixard.reconcile.cluster.clock_loop import ClockLoop, ClockPorts
 from blixard.reconcile.cluster.clock_skew import Clocks
-from blixard.services.base.context import Ask
+from blixard.services.base.node_context import Ask
 from blixard.state.cluster import ClusterState
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 
 import structlog
 
@@ -13,9 +13,10 @@ from blixard.daemon.images.transport import ImageAnswers, ImageWays
 from blixard.images.mover import messages as m
 from blixard.images.mover.client import Mover
 from blixard.images.mover.process import MoverProcess, start
+from blixard.images.ports import FetchOrder
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRecord
-from blixard.model.transfer import Carrier
+from blixard.model.transfer import Carrier, Transfer
 from blixard.observability.metrics import ImageTransferMetrics
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
@@ -23,6 +24,26 @@ from blixard.state.cluster import ClusterState
 from blixard.transport.lines import Lines
 
 _log = structlog.get_logger(__name__)
+
+
+class DisabledMover:
+    """The `blixard.images.ports.ImageMover` of a node that has image sharing switched off."""
+
+    async def fetch(self, order: FetchOrder) -> AsyncGenerator[Transfer, None]:
+        """Raise FAILED_PRECONDITION."""
+        for transfer in self.transfers():  # a generator raises when iterated, as callers expect
+            yield transfer
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            "this node gets no images from others: p2p.enable_image_sharing is false",
+        )
+
+    def transfers(self) -> tuple[Transfer, ...]:
+        """Return no transfers."""
+        return ()
+
+    async def cancel(self, sha256: str) -> None:
+        """Do nothing: there are no transfers to cancel."""
 
 
 class ImageSharing:

@@ -34,10 +34,6 @@ class Ensure(Protocol):
     def __call__(self, *, anew: bool = False) -> NodeCredentials: ...
 
 
-async def _nobody() -> NodeCredentials:
-    raise BlixardError(Code.UNAVAILABLE, "there is no other member that could issue one")
-
-
 class Renewal:
     """Checks periodically whether the certificate is due for renewal, and installs the new one.
 
@@ -58,8 +54,8 @@ class Renewal:
         adopt: Callable[[NodeCredentials], None],
         *,
         on_failure: Callable[[BaseException], None],
-        ask: Ask = _nobody,
-        votes: Callable[[], bool] = lambda: False,
+        ask: Ask,
+        votes: Callable[[], bool],
         every_seconds: float = CHECK_SECONDS,
         now_ms: Callable[[], int] = unix_ms,
     ) -> None:

@@ -3,48 +3,46 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
+from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 import structlog
 from msgspec.structs import replace
 
-from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
 from blixard.config.forms import parse_bind_address
-from blixard.config.settings import Settings
 from blixard.consensus.core.messages import Message
 from blixard.consensus.raft.alone import Alone
 from blixard.consensus.raft.ports import Network, Placed
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 from blixard.daemon.host.member_address import member_address, moves
-from blixard.daemon.images.sharing import ImageSharing
+from blixard.daemon.images.sharing import DisabledMover, ImageSharing
 from blixard.daemon.images.transport import shares_none
-from blixard.daemon.joining.staging import first_members
 from blixard.daemon.migration.tunnels import MigrationTunnels
 from blixard.daemon.node import Node
 from blixard.daemon.peers.calls import MemberCalls
 from blixard.daemon.replication.transport import TunnelWays
+from blixard.hypervisor.contract.tunnels import Tunnels
+from blixard.images.ports import ImageMover
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRecord, MemberRole
 from blixard.model.requests import (
+    MemberAddress,
     RenewCertificateReply,
     RenewCertificateRequest,
     TransportStatusReply,
 )
+from blixard.reconcile.replication.ports import StandbyWays
 from blixard.schema.methods import METHODS, method
 from blixard.security.identity import local
-from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 from blixard.services.base.call import Call
 from blixard.services.pipeline import Pipeline
 from blixard.services.routing import Router
 from blixard.transport.admission import Admission
 from blixard.transport.grpc.peer import Peers, PeerWire
-from blixard.transport.lines import Answer
 
 _log = structlog.get_logger(__name__)
 
@@ -59,7 +57,11 @@ ISSUE_SECONDS = 20.0
 
 
 class Switch:
-    """A `Network` that has no peers until `on` is set, after the log has provided the identity."""
+    """The engine's `Network`, which has no peers until `MemberListener.open` connects it.
+
+    The engine needs a network to open the log, and the peer connections need the node's identity,
+    which is stored in that log.
+    """
 
     def __init__(self) -> None:
         self.on: Network = Alone()
@@ -86,105 +88,92 @@ class Switch:
 
 
 class MemberListener:
-    """Accepts and locates peers. `address` is this node's peer address once it listens.
+    """Accepts and locates peers. Implements `blixard.daemon.peers.ports.PeerPorts`.
 
     The `on_removal` callbacks receive the ID of each removed member. The `on_move` callbacks
-    receive the new `address` when it changes.
+    receive this node's new `address` when it changes.
+
+    :param node: a node whose engine has started.
+    :param first_members: the members that a newly joined node contacts until it has the state.
     """
 
-    # Both are read once, in `open`. The engine does not provide them after it has stopped, and this
-    # listener outlives the engine: a leader needs its connections to transfer leadership.
-    _identity: NodeIdentity
-    _incarnation: int
-
-    def __init__(self, settings: Settings, node: Node, switch: Switch) -> None:
-        self._settings = settings
+    def __init__(
+        self, node: Node, credentials: NodeCredentials, first_members: Iterable[MemberAddress]
+    ) -> None:
         self._node = node
-        self._switch = switch
-        self._first: dict[int, str] = {}
-        self._wire: PeerWire | None = None
-        self._calls: MemberCalls | None = None
-        self._images: ImageSharing | None = None
-        self._tunnels: MigrationTunnels | None = None
+        settings = self._settings = node.settings
+        self._first = {member.id: member.address for member in first_members}
+        # Both are read once. The engine does not provide them after it has stopped, and this
+        # listener outlives the engine: a leader needs its connections to transfer leadership.
+        self._identity, self._incarnation = node.identity, node.engine.identity.incarnation
         self._tasks: list[asyncio.Task[None]] = []
-        self.address = ""
         self.on_removal: list[Callable[[int], None]] = []
         self.on_move: list[Callable[[str], None]] = []
-
-    async def open(self, credentials: NodeCredentials) -> None:
-        """Start listening. The engine must have started.
-
-        :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
-        """
-        members = await in_thread(lambda: first_members(Path(self._settings.node.data_dir)))
-        self._first = {member.id: member.address for member in members}
-        settings, me = self._settings.cluster, self._node.identity
-        self._identity, self._incarnation = me, self._node.engine.identity.incarnation
-        self.address = member_address(settings, *filter(None, [self._another()]))
-        self._wire = PeerWire(
-            me,
+        self.address = member_address(settings.cluster, *filter(None, [self._another()]))
+        self.wire = PeerWire(
+            self._identity,
             credentials,
             Peers(admits=self._admits, address=self._find, refused=self._refused),
             incarnation=self._incarnation,
             address=self.address,
-            on_failure=self._node.on_failure,
+            on_failure=node.on_failure,
         )
-        self._wire.addresses.on_stray = self._node.met_stray
-        self._node.strays = self._wire.addresses.strays
         self._calls = MemberCalls(
-            self._settings.transport,
-            me,
+            settings.transport,
+            self._identity,
             credentials,
-            grpc=self._wire,
+            grpc=self.wire,
             incarnation=self._incarnation,
             address=self.address,
-            find=self._wire.addresses.find,
+            find=self.wire.addresses.find,
             name=self._name_of,
-            metrics=self._node.metrics.transports,
+            metrics=node.metrics.transports,
         )
-        grpc_lines, self._wire.lines = self._wire.lines, self._calls.lines
-        await self._wire.listen(settings.bind_address, self._node.engine)
-        self._switch.on = self._wire
-        if self._settings.p2p.enable_image_sharing:
-            self._share_images(credentials, self._wire, self._calls)
-        else:
-            self._wire.serve_images(shares_none)
-        self._node.tunnels = self._tunnels = MigrationTunnels(
-            self._settings,
-            me,
+        self._tunnels = MigrationTunnels(
+            settings,
+            self._identity,
             credentials,
             member=self._member_named,
-            observer=self._node.metrics.migrations,
-            on_failure=self._node.on_failure,
+            observer=node.metrics.migrations,
+            on_failure=node.on_failure,
         )
-        ways = TunnelWays(grpc_lines, self._tunnels, lambda: self._node.state)
-        self._node.standby_ways = ways
-        self._wire.serve_standbys(ways.answer)
-        self._begin(self._follow(self._wire, self._calls), "removed members")
-        self._begin(self._follow_moves(self._wire, self._calls), "this host's address")
-        if not self._node.engine.identity.agent:  # an agent contacts the members anyway
-            self._begin(self._be_found(self._wire), "greetings")
-        self._begin(self._calls.measure(), "transports")
+        self.tunnels: Tunnels = self._tunnels
+        # Replication always uses the gRPC streams; Raft uses those that the strategy selects.
+        replication = TunnelWays(self.wire.lines, self._tunnels, lambda: node.state)
+        self.wire.lines = self._calls.lines
+        self.wire.serve_standbys(replication.answer)
+        self.standby_ways: StandbyWays = replication
+        sharing = settings.p2p.enable_image_sharing
+        images = self._images = self._image_sharing(credentials) if sharing else None
+        self.image_mover: ImageMover = DisabledMover() if images is None else images.mover
+        self.wire.serve_images(shares_none if images is None else images.answer)
 
-    def _share_images(
-        self, credentials: NodeCredentials, wire: PeerWire, calls: MemberCalls
-    ) -> None:
-        self._images = ImageSharing(
+    def _image_sharing(self, credentials: NodeCredentials) -> ImageSharing:
+        return ImageSharing(
             self._settings,
             self._identity,
             credentials,
-            calls.image_lines(),
+            self._calls.image_lines(),
             state=lambda: self._node.state,
             metrics=self._node.metrics.image_transfers,
             on_failure=self._node.on_failure,
         )
-        self._node.image_mover = self._images.mover
-        wire.serve_images(self._images.answer)
+
+    async def open(self, network: Switch) -> None:
+        """Start listening, and connect the engine's `network` to the peers.
+
+        :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
+        """
+        await self.wire.listen(self._settings.cluster.bind_address, self._node.engine)
+        network.on = self.wire
+        self._begin(self._follow(), "removed members")
+        self._begin(self._follow_moves(), "this host's address")
+        if not self._node.engine.identity.agent:  # an agent contacts the members anyway
+            self._begin(self._be_found(), "greetings")
+        self._begin(self._calls.measure(), "transports")
 
     def route(self, pipeline: Pipeline) -> Router:
         """Return a router that forwards calls to the right node, and serve forwarded calls."""
-        assert self._wire is not None, "open() comes before route()"
-        assert self._calls is not None
         router = Router(
             pipeline,
             pipeline.core,
@@ -192,7 +181,7 @@ class MemberListener:
             number=self._number_of,
             peers=self._calls.peers,
         )
-        self._wire.serve(router)
+        self.wire.serve(router)
         watch = self._node.consensus.watch
         self._begin(pipeline.arrivals.follow(watch), "deleted images")
         self._begin(pipeline.sessions.follow(watch), "revoked tokens")
@@ -203,7 +192,6 @@ class MemberListener:
 
         :raises BlixardError: FAILED_PRECONDITION with each voter's error.
         """
-        assert self._calls is not None, "open() comes before renew()"
         now = asyncio.get_running_loop().time
         call = Call(method=_RENEW, request=request, principal=local(), wire="peer")
         refusals = []
@@ -223,8 +211,7 @@ class MemberListener:
         raise BlixardError(Code.FAILED_PRECONDITION, f"no voter issued a certificate: {reasons}")
 
     async def ask(self, node: str, request: Value) -> Value:
-        """Implement `blixard.services.base.context.Ask`."""
-        assert self._calls is not None, "open() comes before ask()"
+        """Implement `blixard.services.base.node_context.Ask`."""
         if not (number := self._number_of(node)):
             raise BlixardError(Code.UNAVAILABLE, f"node {node} is no member of the cluster now")
         call = Call(
@@ -238,15 +225,12 @@ class MemberListener:
 
     def locate(self, member: int, address: str) -> None:
         """Use this address for the member from now on."""
-        assert self._wire is not None, "open() comes before locate()"
         _log.info("was told where a member is", member=self._name_of(member), address=address)
-        self._wire.heard(member, address)
+        self.wire.heard(member, address)
 
-    @property
-    def answer(self) -> Answer:
-        """The handler for Raft streams that arrive over another transport."""
-        assert self._wire is not None, "open() comes before answer"
-        return self._wire.answer
+    def strays(self) -> Mapping[int, str]:
+        """As PeerPorts.strays."""
+        return self.wire.addresses.strays()
 
     def admission(self) -> Admission:
         """Return the authenticator for members that call over another transport than gRPC."""
@@ -259,7 +243,6 @@ class MemberListener:
 
     def transports(self) -> TransportStatusReply:
         """Return the status of this node's peer transports."""
-        assert self._calls is not None, "open() comes before transports()"
         return self._calls.status()
 
     def votes(self) -> bool:
@@ -269,28 +252,22 @@ class MemberListener:
 
     def adopt(self, credentials: NodeCredentials) -> None:
         """Use a new certificate on new connections."""
-        if self._wire is not None:
-            self._wire.present(credentials)
-        if self._calls is not None:
-            self._calls.present(credentials)
+        self.wire.present(credentials)
+        self._calls.present(credentials)
         if self._images is not None:
             self._begin(self._images.adopt(credentials), "certificate of lanes")
-        if self._tunnels is not None:
-            self._begin(self._tunnels.adopt(credentials), "certificate of tunnels")
+        self._begin(self._tunnels.adopt(credentials), "certificate of tunnels")
 
     async def close(self) -> None:
         """End all calls."""
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        if self._tunnels is not None:  # first, because a migrating guest may be paused
-            await self._tunnels.close()
+        await self._tunnels.close()  # first, because a migrating guest may be paused
         if self._images is not None:
             await self._images.mover.close()
-        if self._calls is not None:
-            await self._calls.close()
-        if self._wire is not None:
-            await self._wire.close()
+        await self._calls.close()
+        await self.wire.close()
 
     def _begin(self, work: Coroutine[Any, Any, None], name: str) -> None:
         self._tasks.append(spawn(work, name=name, on_failure=self._node.on_failure))
@@ -325,7 +302,7 @@ class MemberListener:
         others = (at for number, at in sorted(known.items()) if number != self._identity.number)
         return next((parse_bind_address(at)[0] for at in others if at), None)
 
-    async def _be_found(self, wire: PeerWire) -> None:
+    async def _be_found(self) -> None:
         """Contact the other members periodically unless this node is a voter with a known leader.
 
         A learner only replies to the leader, which may have an outdated address for it. A voter
@@ -337,31 +314,30 @@ class MemberListener:
                 if not (self._node.engine.standing().leader and self.votes()):
                     members = self._node.state.members.values()
                     log = [member.id for member in members if member.role is not MemberRole.AGENT]
-                    wire.greet([number for number in log or self._first if number != own])
+                    self.wire.greet([number for number in log or self._first if number != own])
                 await asyncio.sleep(GREET_SECONDS)
 
-    async def _follow_moves(self, wire: PeerWire, calls: MemberCalls) -> None:
+    async def _follow_moves(self) -> None:
         """Notify the other members when this host's address changes."""
         async for address in moves(self._settings.cluster, self.address, self._another):
             _log.info("this host has another address", before=self.address, now=address)
             self.address = address
-            wire.moved(address)
-            calls.moved(address)
+            self.wire.moved(address)
+            self._calls.moved(address)
             for callback in self.on_move:
                 callback(address)
 
-    async def _follow(self, wire: PeerWire, calls: MemberCalls) -> None:
+    async def _follow(self) -> None:
         """End the calls of members that are removed."""
         before = self._node.state.removed_members
         async for _ in self._node.consensus.watch(lambda: (self._node.state.removed_members,)):
             after = self._node.state.removed_members
             for number in set(after) - set(before):
-                await wire.forget(number)
-                await calls.forget(number)
+                await self.wire.forget(number)
+                await self._calls.forget(number)
                 if self._images is not None:
                     await self._images.forget(number)
-                if self._tunnels is not None:
-                    await self._tunnels.forget(number)
+                await self._tunnels.forget(number)
                 for callback in self.on_removal:
                     callback(number)
             before = after

@@ -9,13 +9,16 @@ from contextlib import suppress
 
 from msgspec import UNSET
 
+from blixard.config.time_zones import zone_or_utc
 from blixard.consensus.raft.membership import Standing
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationRecord, OperationState
+from blixard.model.schedule import ScheduledVm
 from blixard.observability.metrics import Metrics
 from blixard.reconcile.cluster.clock_skew import Clocks
-from blixard.services.base.context import Certificates
+from blixard.scheduler.backup import due as backup_turns
+from blixard.services.base.ports import Certificates
 from blixard.services.cluster.certificates import described
 from blixard.services.views.replication import age_seconds, is_late
 from blixard.state.cluster import ClusterState
@@ -93,6 +96,21 @@ async def update_host(metrics: Metrics, store: ImageStore, certificates: Certifi
             used, free = await store.room()
     metrics.node.store_used.set(used)
     metrics.node.store_free.set(free)
+
+
+async def update_schedules(metrics: Metrics, state: ClusterState, now_ms: int) -> None:
+    """Update the gauges of the backup schedules."""
+
+    def count() -> dict[str, list[ScheduledVm]]:
+        return {
+            name: list(
+                backup_turns.standing(state, schedule, now_ms, zone_or_utc(schedule.spec.time_zone))
+            )
+            for name, schedule in state.schedules.items()
+        }
+
+    # Count in a thread, because each schedule may scan all VMs.
+    metrics.schedules.set(await asyncio.to_thread(count) if state.schedules else {}, now_ms)
 
 
 def _has_it(operation: OperationRecord) -> str:

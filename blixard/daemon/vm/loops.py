@@ -3,61 +3,93 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 
-from blixard.config.settings import Settings
+from msgspec import UNSET
+
 from blixard.daemon.host import facts as host
-from blixard.hypervisor.contract.tunnels import Tunnels
+from blixard.daemon.node import Node
+from blixard.daemon.peers.ports import PeerPorts
+from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.host.layout import Layout
+from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.hypervisor.networks.forwarding import Forwarding
 from blixard.images.store import ImageStore
-from blixard.model.operation import OperationRecord
 from blixard.model.record import VmRecord
+from blixard.model.secret import user_data_of
 from blixard.reconcile.host.autostart_loop import BootLoop
 from blixard.reconcile.host.disk_space_loop import RoomLoop, RoomPorts
 from blixard.reconcile.host.nat_loop import NatLoop
 from blixard.reconcile.host.start_without_quorum import LoneStarts
+from blixard.reconcile.images.replicas import ImageCopies
 from blixard.reconcile.migration.loop import MigrationLoop
-from blixard.reconcile.migration.ports import Ask, MigrationPorts
+from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.ports import Ports
 from blixard.reconcile.replication.old_disk_loop import OldDiskLoop
 from blixard.reconcile.replication.ports import StandbyPorts
 from blixard.reconcile.replication.source_loop import ProtectLoop
 from blixard.reconcile.replication.target_loop import HolderLoop
 from blixard.reconcile.vm.loop import ReconcileLoop
+from blixard.reconcile.volume_files import VolumeFiles
 from blixard.reconcile.volumes.loop import VolumeLoop
+from blixard.replication.store import StandbyStore
+from blixard.security.secretbox import SecretBox
+from blixard.services.base.ports import GuestPorts
 
 
 class VmWork:
     """The node's VM and volume loops. After `start`, the VM loops wait for quorum.
 
-    :param on_failure: called on an unexpected exception in a loop.
+    :param backend: an open backend.
     """
 
     def __init__(
         self,
-        settings: Settings,
-        ports: Ports,
+        node: Node,
+        backend: Backend,
+        peers: PeerPorts,
         *,
-        standbys: StandbyPorts,
         images: ImageStore,
-        tunnels: Tunnels,
-        ask: Ask,
-        on_failure: Callable[[BaseException], None],
+        copies: ImageCopies,
+        secrets: SecretBox,
     ) -> None:
-        data, limits = Path(settings.node.data_dir), settings.migration
-        self._ports = ports
-        self._permits = ports.permits
+        settings, data, on_failure = node.settings, node.data_dir, node.on_failure
+        layout, limits = Layout(data), settings.migration
+        self._permits = _permit_files(node)
+        ports = Ports(
+            node=settings.node.name,
+            state=lambda: node.state,
+            watch=node.consensus.watch,
+            read_index=node.consensus.read_index,
+            propose=node.propose,
+            files=layout.vm,
+            images=copies,
+            user_data=partial(_user_data, secrets),
+            backend=backend,
+            volumes=VolumeFiles(backend, layout.volume),
+            permits=self._permits,
+            standbys=StandbyStore(layout, backend, images.path),
+        )
+        standbys = StandbyPorts(
+            vms=ports,
+            ways=peers.standby_ways,
+            now_ms=node.clocks.now_ms,
+            sent=node.metrics.standbys.sent,
+            scrub_interval_seconds=settings.images.scrub_interval_hours * 3600,
+            scrub_bytes_per_second=settings.images.scrub_rate_mib << 20,
+            scrubbed=node.metrics.standbys.scrubbed_bytes.inc,
+            found_damage=node.metrics.standbys.damage_found.inc,
+        )
         self._volumes = VolumeLoop(ports, on_failure=on_failure)
         self._vms = ReconcileLoop(ports, on_failure=on_failure)
         self._migrations = MigrationLoop(
             MigrationPorts(
                 vms=ports,
                 guests=ports.backend,
-                ask=ask,
-                tunnels=tunnels,
+                ask=peers.ask,
+                tunnels=peers.tunnels,
                 permits=ports.permits,
                 at_once=limits.at_once,
                 cluster_at_once=limits.cluster_at_once,
@@ -84,7 +116,7 @@ class VmWork:
             ring=self._vms.ring,
             on_failure=on_failure,
         )
-        self._old_disks = OldDiskLoop(ports, Layout(data), on_failure=on_failure)
+        self._old_disks = OldDiskLoop(ports, layout, on_failure=on_failure)
         self._alone = LoneStarts(ports, data / "alone.json", on_failure=on_failure)
         self._room = RoomLoop(
             RoomPorts(
@@ -97,9 +129,15 @@ class VmWork:
             ),
             on_failure=on_failure,
         )
+        self.guest_ports = GuestPorts(
+            hypervisor=backend,
+            migrations=self._migrations,
+            starts_without_quorum=self._alone,
+            vm_locks=ports.hands,
+        )
 
     def start(self) -> None:
-        """Start the loops. The engine must have started, and the backend must be open."""
+        """Start the loops."""
         self._permits.open()
         self._boot.start()
         self._alone.start()
@@ -113,20 +151,6 @@ class VmWork:
         self._vms.start()
         self._migrations.start()
         self._protect.start()
-
-    async def admit(self, operation: OperationRecord) -> bytes:
-        """As MigrationLoop.admit."""
-        return await self._migrations.admit(operation)
-
-    async def end_guest(self, uuid: str) -> None:
-        """Power a guest off after its worker's current step. Do nothing if there is no domain."""
-        async with self._ports.hands.on(uuid):
-            if await self._ports.backend.observe(uuid) is not None:
-                await self._ports.backend.destroy(uuid)
-
-    async def start_alone(self, vm: VmRecord, said: str) -> None:
-        """As LoneStarts.start_vm."""
-        await self._alone.start_vm(vm, said)
 
     async def close(self) -> None:
         """Stop all loops between steps, even if one fails.
@@ -142,3 +166,20 @@ class VmWork:
                 # Stop reporting first: a guest reported as off would stay off after the reboot.
                 await self._vms.close()
                 await self._protect.shut_guests_down()
+
+
+def _permit_files(node: Node) -> PermitFiles:
+    log = node.engine.identity
+    return PermitFiles(
+        Path(node.settings.node.run_dir),
+        node.data_dir,
+        boot=host.boot_id(),
+        issuer=f"{log.cluster_id}.{log.incarnation} {node.settings.node.name}",
+    )
+
+
+def _user_data(secrets: SecretBox, record: VmRecord) -> str:
+    """Return a VM's decrypted user-data. :raises BlixardError: FAILED_PRECONDITION."""
+    if record.sealed_user_data is UNSET:
+        return record.spec.user_data
+    return secrets.open(record.sealed_user_data, user_data_of(record.uuid))

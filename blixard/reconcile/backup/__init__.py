@@ -1,1 +1,1 @@
-"""The control loop that runs backup schedules."""
+"""Takes and prunes backups. The schedule loop and the API handlers both call these modules."""

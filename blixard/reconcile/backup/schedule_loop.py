@@ -7,24 +7,21 @@ VM's node finds the open attempt, checks whether its backup exists, and records 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any
 
 import structlog
 
 from blixard.aiokit.tasks import spawn
-from blixard.aiokit.watermark import Watch
 from blixard.config.time_zones import zone_or_utc
-from blixard.model.command import Body
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import Outcome
 from blixard.model.schedule import MESSAGE_MAX, BeginRun, EndRun, RunRecord, ScheduleRecord
+from blixard.reconcile.backup.ports import BackupPorts, ScheduleAuthorizer
+from blixard.reconcile.backup.scheduled_runs import ScheduledBackups
 from blixard.scheduler.backup.due import Turn, turns_on
 from blixard.scheduler.backup.ownership import scheduled_backup_id
 from blixard.state.backup.schedules import run_of
-from blixard.state.cluster import ClusterState
 
 _log = structlog.get_logger(__name__)
 
@@ -36,35 +33,6 @@ REST = 20
 """The loop also pauses for this multiple of a pass's duration, which grows with the node's VMs."""
 AGAIN_SECONDS = 2.0
 """The delay after a proposal that failed."""
-
-
-class Backups(Protocol):
-    """The backup actions of a schedule for one local VM, given by UUID. All raise BlixardError."""
-
-    async def take(self, schedule: ScheduleRecord, uuid: str, backup: str) -> tuple[str, ...]:
-        """Take the backup with that ID and return any warnings."""
-        ...
-
-    async def has(self, schedule: ScheduleRecord, uuid: str, backup: str) -> bool:
-        """Return whether the backup is in the store."""
-        ...
-
-    async def prune(self, name: str, uuid: str) -> None:
-        """Remove the backups that the schedule of that name does not keep."""
-        ...
-
-
-@dataclass(frozen=True, kw_only=True)
-class SchedulePorts:
-    """The dependencies of `ScheduleLoop`. `at_once` limits the number of concurrent backups."""
-
-    node: str
-    state: Callable[[], ClusterState]
-    watch: Watch
-    propose: Callable[[Body], Awaitable[Outcome]]
-    now_ms: Callable[[], int]
-    backups: Backups
-    at_once: int
 
 
 @contextmanager
@@ -83,12 +51,23 @@ def _defects_told() -> Iterator[None]:
 
 
 class ScheduleLoop:
-    """Runs until closed. `on_failure` is called if the loop itself crashes."""
+    """Runs until closed.
+
+    :param at_once: the maximum number of concurrent backups.
+    :param on_failure: called if the loop itself crashes.
+    """
 
     def __init__(
-        self, ports: SchedulePorts, *, on_failure: Callable[[BaseException], None]
+        self,
+        ports: BackupPorts,
+        authorizer: ScheduleAuthorizer,
+        *,
+        at_once: int,
+        on_failure: Callable[[BaseException], None],
     ) -> None:
         self._ports = ports
+        self._backups = ScheduledBackups(ports, authorizer)
+        self._at_once = at_once
         self._on_failure = on_failure
         self._news = asyncio.Event()
         self._tasks: list[asyncio.Task[None]] = []
@@ -140,7 +119,7 @@ class ScheduleLoop:
         return seconds
 
     def _has_place(self, uuid: str) -> bool:
-        return uuid not in self._busy and len(self._busy) < self._ports.at_once
+        return uuid not in self._busy and len(self._busy) < self._at_once
 
     def _begin(self, uuid: str, work: Coroutine[Any, Any, None]) -> None:
         def done(_: object) -> None:
@@ -165,7 +144,7 @@ class ScheduleLoop:
         backup = scheduled_backup_id(state.cluster_id, schedule, run)
         try:
             with _defects_told():
-                warnings = await self._ports.backups.take(schedule, uuid, backup)
+                warnings = await self._backups.take(schedule, uuid, backup)
         except BlixardError as error:
             await self._end(run, "", error.message)
         else:
@@ -178,7 +157,7 @@ class ScheduleLoop:
             return
         backup, exists = scheduled_backup_id(state.cluster_id, schedule, run), False
         with suppress(BlixardError), _defects_told():  # The next attempt reports the error.
-            exists = await self._ports.backups.has(schedule, run.uuid, backup)
+            exists = await self._backups.has(schedule, run.uuid, backup)
         if exists:
             await self._end(run, backup, await self._pruned(schedule, run.uuid))
         elif run.node == self._ports.node:
@@ -190,7 +169,7 @@ class ScheduleLoop:
         """Remove expired backups. Return an error message, or '' on success."""
         try:
             with _defects_told():
-                await self._ports.backups.prune(schedule.name, uuid)
+                await self._backups.prune(schedule.name, uuid)
         except BlixardError as error:
             return f"when older backups were to be removed: {error.message}"
         return ""

@@ -11,9 +11,9 @@ from blixard.model import command as c
 from blixard.model import governing_requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import BackupAmounts, Policy, PolicyRecord, QuotaRecord, TenantQuota
+from blixard.reconcile.backup import quota as backup_quota
 from blixard.schema.methods import METHODS
 from blixard.security import cedar
-from blixard.services.backup import quota as backup_quota
 from blixard.services.base.context import Decision, Request
 from blixard.state.access import quotas
 from blixard.state.cluster import ClusterState
@@ -142,6 +142,6 @@ def _quota(state: ClusterState, tenant: str) -> TenantQuota:
 
 
 async def _with_backup_usage(ctx: Request, tenants: Sequence[str]) -> tuple[TenantQuota, ...]:
-    used = await backup_quota.usage(ctx.core, tenants)
+    used = await backup_quota.usage(ctx.core.backup_ports, tenants)
     state = ctx.core.state
     return tuple(replace(_quota(state, name), backup_used=used.get(name)) for name in tenants)

@@ -14,10 +14,11 @@ from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.record import TokenRecord
+from blixard.reconcile.outcomes import accepted
 from blixard.security.caller_certificate import key_sha256
 from blixard.security.certificate_request import read_request
 from blixard.services.access import delegation
-from blixard.services.base.context import Decision, Request, accepted
+from blixard.services.base.context import Decision, Request
 from blixard.services.views import records as views
 from blixard.state.access.tokens import check_name
 from blixard.state.cluster import ClusterState
@@ -67,7 +68,7 @@ class TokenService:
             return reply
         core, kept = ctx.core, ctx.core.state.tokens[request.id]
         issue = partial(
-            core.issuer.issue_to_caller,
+            core.cluster_ports.issuer.issue_to_caller,
             requested,
             kept,
             cluster_id=core.state.cluster_id,

@@ -23,7 +23,8 @@ from blixard.security.audit.chain import Broken
 from blixard.security.audit.trail import Trail
 from blixard.services.audit.search import OneVm, matches, renames, shown
 from blixard.services.base.call import Call
-from blixard.services.base.context import Core, Request
+from blixard.services.base.context import Request
+from blixard.services.base.node_context import Core
 from blixard.services.base.resources import THING, key_of, named, resolved
 from blixard.state.cluster import ClusterState
 

@@ -10,6 +10,7 @@ from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace
 
+from blixard.backups.catalog import Found, find
 from blixard.backups.manifest import Label
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
@@ -17,7 +18,6 @@ from blixard.model.vm_backup import VmBackup
 from blixard.scheduler.backup import choice as backup_choice
 from blixard.security.policy import Resource
 from blixard.services.audit.service import record_denied
-from blixard.services.backup.catalog import Found, find
 from blixard.services.base.context import Request
 from blixard.services.base.resources import of_backup
 
@@ -37,7 +37,7 @@ async def resolve(ctx: Request, store: str, name: str, ids: Collection[str] = ()
         of_vm = name in {"", label.name} or label.uuid == uuid
         return of_vm and (not wanted or label.id in wanted)
 
-    found = await find(ctx.core, store, matches)
+    found = await find(ctx.core.backups, store, matches)
     tenants = ctx.call.principal.tenants
     if not tenants:
         return found

@@ -10,7 +10,8 @@ from blixard.model import requests as r
 from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.record import VmRecord
-from blixard.services.base.context import Core, Request
+from blixard.services.base.context import Request
+from blixard.services.base.node_context import Core
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import silent_since, why_unknown
 

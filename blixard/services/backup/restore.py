@@ -31,7 +31,8 @@ from blixard.services.backup.fencing import Fence, fence_for_restore
 from blixard.services.backup.restore_files import Unpacking, staged
 from blixard.services.backup.restore_plan import Return
 from blixard.services.backup.selection import read_manifest, select, unusable
-from blixard.services.base.context import Core, Decision, Request
+from blixard.services.base.context import Decision, Request
+from blixard.services.base.node_context import Core
 from blixard.services.base.resources import current_vm, labels_of
 from blixard.services.images.orphan_sweep import Arrivals
 from blixard.services.images.progress import Finished, watched
@@ -105,7 +106,7 @@ class RestoreService:
 async def _bring(ctx: Request, back: Return, unpacking: Unpacking) -> Outcome:
     core = ctx.core
     stored = await unpacking.image()
-    async with core.copies.keep(stored.sha256), staged(core, back.staging_id) as stage:
+    async with core.image_ports.copies.keep(stored.sha256), staged(core, back.staging_id) as stage:
         await unpacking.disks(stage.staging, back.volume_uuids, back.spec)
         memo = back.backup.id.encode()
         outcome = await stage.commit(

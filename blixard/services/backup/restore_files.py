@@ -31,7 +31,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.sizes import format_mib
 from blixard.model.vm import VmSpec
 from blixard.model.volume import MIB
-from blixard.services.base.context import Core
+from blixard.services.base.node_context import Core
 
 T = TypeVar("T")
 
@@ -115,8 +115,8 @@ class Unpacking:
         """Write the root disk, merged with its image, as the volume with that UUID."""
         stored = await self.image()
         path = await _local(partial(staging.add_volume, uuid))
-        async with self._core.copies.keep(stored.sha256):
-            await self._core.checkpoints().volume_from_image(self._overlay(path))
+        async with self._core.image_ports.copies.keep(stored.sha256):
+            await self._core.hypervisor().volume_from_image(self._overlay(path))
         await self._disk(path, self._body.root, None, prefilled=True)
 
     def _overlay(self, path: Path) -> Overlay:
@@ -132,7 +132,7 @@ class Unpacking:
         self, path: Path, content: Content, base: Overlay | None, *, prefilled: bool = False
     ) -> None:
         """Write a disk. If `prefilled`, the file holds image data, so zeros are written too."""
-        disks = self._core.checkpoints()
+        disks = self._core.hypervisor()
         async with disks.write_disk(str(path), content.size_bytes, base=base) as writer:
 
             async def write(place: int) -> None:

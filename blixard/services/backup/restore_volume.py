@@ -26,8 +26,9 @@ from blixard.model.volume import MIB, Volume, VolumeRecord
 from blixard.services.audit.service import record_denied
 from blixard.services.backup.restore_files import Unpacking, staged
 from blixard.services.backup.selection import read_manifest, select, unusable
-from blixard.services.base.context import Core, Decision, Request
+from blixard.services.base.context import Decision, Request
 from blixard.services.base.generated_values import draw_uuid
+from blixard.services.base.node_context import Core
 from blixard.services.images.orphan_sweep import Arrivals
 from blixard.services.images.progress import Finished, watched
 from blixard.services.views import records as views

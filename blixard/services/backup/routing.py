@@ -13,7 +13,7 @@ from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.errors import BlixardError, Code
 from blixard.services.backup.fencing import answers
 from blixard.services.base.call import Call
-from blixard.services.base.context import Core
+from blixard.services.base.node_context import Core
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import why_unknown
 

@@ -9,6 +9,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
+from blixard.backups.catalog import backups_of, delete_backups
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
 from blixard.model.command import INTEGRITY_LEVEL
@@ -25,14 +26,15 @@ from blixard.model.schedule import (
     ScheduleRecord,
 )
 from blixard.model.vm_backup import VmBackup, VmBackupStore
+from blixard.reconcile.backup.scheduled_runs import deletion, retained, told
 from blixard.scheduler.backup.due import next_turn, standing
 from blixard.services.audit.service import record_denied
 from blixard.services.authz.actions import DELETE_BACKUPS
 from blixard.services.backup.access import check_here
-from blixard.services.backup.catalog import backups_of, delete_backups
-from blixard.services.backup.scheduled_runs import author_of, deletion, retained, told
-from blixard.services.base.context import Core, Decision, Request
+from blixard.services.backup.schedule_authorization import author_of
+from blixard.services.base.context import Decision, Request
 from blixard.services.base.generated_values import draw_uuid
+from blixard.services.base.node_context import Core
 from blixard.services.base.pages import page
 from blixard.services.base.resources import new_owner, of, of_backup
 from blixard.services.validation.schedules import as_kept, merged
@@ -130,11 +132,11 @@ async def prune_backup_schedule(
     check_here(ctx)
     core, schedule = ctx.core, _named(ctx.core.state, request.name)
     store, of_vm = schedule.spec.store, dict[str, list[VmBackup]]()
-    for backup in await backups_of(core, store=store):
+    for backup in await backups_of(core.backups, store=store):
         of_vm.setdefault(backup.uuid, []).append(backup)
     verdicts, going = [], []
     for vm in sorted(covered(core.state, schedule), key=lambda vm: vm.name):
-        found = await retained(core, schedule, of_vm.get(vm.uuid, ()))
+        found = await retained(core.backup_ports, schedule, of_vm.get(vm.uuid, ()))
         verdicts += found
         if backups := [verdict.backup for verdict in found if not verdict.kept_by]:
             _check_may_delete(ctx, vm, backups)
@@ -144,7 +146,7 @@ async def prune_backup_schedule(
     for vm, backups in going:
         await ctx.note(deletion(vm, store, backups))
     freed = await delete_backups(
-        core, [backup for _, expired in going for backup in expired], store=store
+        core.backups, [backup for _, expired in going for backup in expired], store=store
     )
     return r.PruneBackupScheduleReply(
         backups=tuple(verdicts),

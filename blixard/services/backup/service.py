@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Collection
 from contextlib import aclosing
 from functools import partial
 
+from blixard.backups.catalog import damage_warnings, delete_backups, find, with_damage
 from blixard.backups.manifest import label_of
 from blixard.backups.verifying import Verifier
 from blixard.images.blobs.verify import Progress
@@ -15,6 +16,8 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm_backup import VmBackup, backup_id
 from blixard.model.vm_backup_commands import BACKUPS_LEVEL, NoteVmBackups
+from blixard.reconcile.backup.create import Moved, Taken, take_backup
+from blixard.reconcile.backup.quota import within_quota
 from blixard.scheduler.backup.choice import for_replacement
 from blixard.services.backup.access import (
     about,
@@ -27,9 +30,6 @@ from blixard.services.backup.access import (
     resolve,
     with_unreadable,
 )
-from blixard.services.backup.catalog import damage_warnings, delete_backups, find, with_damage
-from blixard.services.backup.create import Moved, Taken, take_backup
-from blixard.services.backup.quota import within_quota
 from blixard.services.base.context import Decision, Request
 from blixard.services.base.pages import page
 from blixard.services.images.progress import Finished, watched
@@ -45,7 +45,7 @@ async def backup_vm(ctx: Request, request: r.BackupVmRequest) -> AsyncIterator[r
     ctx.check_level(BACKUPS_LEVEL)
     id_ = backup_id(request_id.issued_at_ms(call_id), f"{call_id} {ctx.digest()}")
     if ctx.repeated() is not None:
-        found = await find(core, request.store, lambda label: label.id == id_)
+        found = await find(core.backups, request.store, lambda label: label.id == id_)
         if not found.backups:
             raise BlixardError(Code.NOT_FOUND, f"backup {id_} was taken, and is not there any more")
         yield r.BackupVmProgress(backup=found.backups[0])
@@ -53,9 +53,9 @@ async def backup_vm(ctx: Request, request: r.BackupVmRequest) -> AsyncIterator[r
     vm = core.vm(request.name)
 
     async def take(progress: Progress) -> Taken:
-        async with within_quota(core, vm, request.store, id_):
+        async with within_quota(core.backup_ports, vm, request.store, id_):
             return await take_backup(
-                core,
+                core.backup_ports,
                 vm.uuid,
                 store=request.store,
                 backup_id=id_,
@@ -98,7 +98,7 @@ async def list_vm_backups(ctx: Request, request: r.ListVmBackupsRequest) -> r.Li
     if request.name:
         default = for_replacement(allowed, state.cluster_id, state.vm(request.name), None)
     backups, token = page(allowed, request, lambda backup: ("", backup.created_at_ms, backup.id))
-    backups = await with_damage(ctx.core, backups, store=request.store)
+    backups = await with_damage(ctx.core.backups, backups, store=request.store)
     return r.ListVmBackupsReply(
         backups=backups,
         next_page_token=token,
@@ -161,7 +161,9 @@ async def delete_vm_backups(
     note = Decision(body=_note("deleted", store, backups) if backups else None, memo=memo)
     outcome = await ctx.commit(lambda state: note)
     deleted = () if outcome is None else tuple(outcome.memo.decode().split())
-    freed = await delete_backups(ctx.core, [b for b in backups if b.id in deleted], store=store)
+    freed = await delete_backups(
+        ctx.core.backups, [b for b in backups if b.id in deleted], store=store
+    )
     # Hide the reason from scoped callers, because it may name another tenant's backup.
     reason = freed.hindrance if not ctx.call.principal.tenants else "not all room could be freed"
     return r.DeleteVmBackupsReply(

@@ -1,61 +1,37 @@
-"""Defines the node context and the call context, through which handlers commit changes."""
+"""Defines the call context, through which a handler authorizes and commits changes."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass, field, fields
-from pathlib import Path
+from collections.abc import Callable
 from typing import Protocol
 
 import msgspec
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
-from blixard.backups.stores import Stores
-from blixard.consensus.ports import Consensus, OutcomeUnknown
-from blixard.consensus.raft.membership import Membership
-from blixard.hypervisor.contract.adoption import Adopting
-from blixard.hypervisor.contract.agent import GuestAgents
-from blixard.hypervisor.contract.backend import ConsoleStream, Proceed
-from blixard.hypervisor.contract.checkpoints import Checkpoints
-from blixard.hypervisor.contract.display import DisplayStream
-from blixard.hypervisor.host.layout import Layout
-from blixard.images.ports import ImageMover
-from blixard.images.remote.fetch import Fetcher
-from blixard.images.store import ImageStore
+from blixard.consensus.ports import OutcomeUnknown
 from blixard.model import command as c
-from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.model.image import ImageFormat
-from blixard.model.operation import OperationRecord
-from blixard.model.record import Outcome, VmRecord
-from blixard.model.requests import TransportStatusReply
+from blixard.model.record import Outcome
 from blixard.model.tenant import stored
 from blixard.model.vm import VmSpec
-from blixard.reconcile.cluster.clock_skew import Clocks
-from blixard.reconcile.images.replicas import ImageCopies
-from blixard.security.audit.trail import Trail
-from blixard.security.issuing import Issuer
-from blixard.security.node_identity import NodeIdentity
-from blixard.security.pki import NodeCredentials
+from blixard.reconcile.outcomes import accepted
 from blixard.security.policy import Resource
-from blixard.security.secretbox import SecretBox
 from blixard.services.base.call import Call
 from blixard.services.base.generated_values import drawn
-from blixard.services.base.image_health import ImageHealth
-from blixard.services.base.pending_placements import Coming
+from blixard.services.base.node_context import Core, ScopedCore
 from blixard.services.base.resources import home, labels_of, new_owner
 from blixard.state import feature_levels
 from blixard.state.access import quotas
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
-from blixard.state.machine import StateMachine
 from blixard.state.outcome import Refused
 from blixard.state.placement import capacity
 from blixard.state.results import recorded
-from blixard.state.scope import Scope
+
+__all__ = ["UNKNOWN_MAX", "Core", "Decision", "Judging", "Request", "ScopedCore"]
 
 CONFLICTS_MAX = 16
 """Maximum number of attempts at a conflicting decision before the caller must retry."""
@@ -70,160 +46,6 @@ _TAKEN = re.compile(r"(?:VM|volume) (\S+) (?:exists|is being deleted)\b")
 
 `apply` sees all tenants, and its messages are part of the state, so they are reworded here.
 """
-
-
-class OpenConsole(Protocol):
-    """Opens the console of a local VM; see `Backend.console`."""
-
-    async def __call__(self, uuid: str, *, force: bool) -> ConsoleStream: ...
-
-
-class ExportDisk(Protocol):
-    """Writes the disk of a local VM to an open file; see `Backend.export_disk`."""
-
-    async def __call__(self, uuid: str, fd: int, proceed: Proceed) -> ImageFormat | None: ...
-
-
-class Moves(Protocol):
-    """Switches this node to another cluster. The node then rejects changes and restarts."""
-
-    async def enter(self, addresses: Sequence[str], token: str) -> NodeIdentity:
-        """Join the cluster at these addresses with an enrolment token; return the new identity."""
-        ...
-
-    async def leave(self) -> None:
-        """Leave the cluster and start a new single-node cluster."""
-        ...
-
-
-class Certificates(Protocol):
-    """The certificate of this node."""
-
-    @property
-    def held(self) -> NodeCredentials:
-        """The credentials that the node currently presents."""
-        ...
-
-    async def renew(self) -> NodeCredentials:
-        """Obtain a new certificate and start using it. :raises BlixardError: if renewal fails."""
-        ...
-
-
-class Ask(Protocol):
-    """Sends a request, as this node, to the node that the request concerns."""
-
-    async def __call__(self, node: str, request: Value) -> Value:
-        """Return the reply. :raises BlixardError: the node's error; UNAVAILABLE if unreachable."""
-        ...
-
-
-class LookBack(Protocol):
-    """Checks that the host with a given certificate is reachable at an address."""
-
-    async def __call__(self, address: str, sha256: str) -> str:
-        """Return the reason why the host is unreachable, or '' if it is reachable."""
-        ...
-
-
-@dataclass(frozen=True, kw_only=True)
-class Core:
-    """The node context: the components of a node that services use.
-
-    `now_ms` returns Unix time, according to the best estimate of `clocks`. `random` returns random
-    bytes. `incarnation` is the cluster's incarnation according to this node's log.
-
-    `guests` and `adopting` return hypervisor interfaces, and raise UNAVAILABLE while the hypervisor
-    is unavailable. `membership` is None if the consensus engine does not manage membership.
-    """
-
-    node: str
-    version: str
-    consensus: Consensus
-    membership: Membership | None
-    machine: StateMachine
-    images: ImageStore
-    fetcher: Fetcher
-    files: Layout
-    import_dirs: tuple[Path, ...]
-    stop_timeout_seconds: int
-    ca_sha256: str
-    secrets: SecretBox
-    issuer: Issuer
-    incarnation: int
-    audit: Trail
-    now_ms: Callable[[], int]
-    clocks: Clocks
-    random: Callable[[int], bytes]
-    console: OpenConsole
-    image_health: ImageHealth
-    guests: Callable[[], GuestAgents]
-    display: Callable[[str], Awaitable[DisplayStream]]
-    """Opens the display of a local VM; see `Backend.display`."""
-    export_disk: ExportDisk
-    adopting: Callable[[], Adopting]
-    moves: Moves
-    look_back: LookBack
-    certificates: Certificates
-    transports: Callable[[], TransportStatusReply]
-    """Reports the transports that this node uses to call other nodes."""
-    copies: ImageCopies
-    mover: Callable[[], ImageMover]
-    """Returns the component that fetches images from other nodes."""
-    ask: Ask
-    locate: Callable[[int, str], None]
-    """Tells this node to try an address for the node with the given number."""
-    start_alone: Callable[[VmRecord, str], Awaitable[None]]
-    """Starts a local VM without quorum. The string names the caller, for the audit log."""
-    why_not_live: Callable[[str], Awaitable[str]]
-    """Returns why a local VM cannot be live-migrated; see `Migrating.why_not_live`."""
-    end_guest: Callable[[str], Awaitable[None]]
-    """Powers off the guest of the local VM with the given UUID."""
-    admit_guest: Callable[[OperationRecord], Awaitable[bytes]]
-    """Admits an incoming migration and returns the connection details for its source."""
-    backups: Stores
-    checkpoints: Callable[[], Checkpoints]
-    coming: Coming = field(default_factory=Coming)
-    """Placements that are proposed but not yet applied, which the scheduler must count."""
-
-    @property
-    def state(self) -> ClusterState:
-        """The newest applied state."""
-        return self.machine.state
-
-    def vm_directory(self, uuid: str) -> Path:
-        """Return the directory that holds the files of a local VM."""
-        return self.files.vm(uuid).directory
-
-    def console_log(self, uuid: str) -> Path:
-        """Return the path of a local VM's serial console log."""
-        return self.files.vm(uuid).console_log
-
-    def vm(self, name: str) -> VmRecord:
-        """Return the VM with the given name. :raises BlixardError: NOT_FOUND."""
-        record = self.state.vm(name)
-        if record is None:
-            raise BlixardError(Code.NOT_FOUND, f"there is no VM {name}", field="name")
-        return record
-
-
-@dataclass(frozen=True, kw_only=True)
-class ScopedCore(Core):
-    """A node context whose state contains only the resources visible to certain tenants."""
-
-    scope: Scope
-
-    @property
-    def state(self) -> ClusterState:
-        """The newest applied state, as these tenants see it."""
-        return self.scope.of(self.machine.state)
-
-    @classmethod
-    def over(cls, core: Core, tenants: tuple[str, ...]) -> ScopedCore:
-        """Return a context that shares the components of `core` and is scoped to `tenants`."""
-        return cls(
-            **{component.name: getattr(core, component.name) for component in fields(core)},
-            scope=Scope(tenants),
-        )
 
 
 class Decision(Struct, frozen=True, kw_only=True):
@@ -452,10 +274,3 @@ class Request(Struct, frozen=True, kw_only=True):
         """Raise FAILED_PRECONDITION unless all nodes support the feature level."""
         if reason := feature_levels.why_not_yet(self.core.state, level):
             raise BlixardError(Code.FAILED_PRECONDITION, reason)
-
-
-def accepted(outcome: Outcome) -> Outcome:
-    """Return the outcome of a successful command. :raises BlixardError: if it was rejected."""
-    if outcome.code is not None:
-        raise BlixardError(outcome.code, outcome.message, field=outcome.field)
-    return outcome

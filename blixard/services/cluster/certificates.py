@@ -21,7 +21,7 @@ async def get_member_certificate(
 ) -> r.MemberCertificateReply:
     """Return the certificate that this node presents."""
     check_here(ctx.core, request.name)
-    return described(ctx.core.certificates.held)
+    return described(ctx.core.cluster_ports.certificates.held)
 
 
 async def renew_member_certificate(
@@ -29,7 +29,7 @@ async def renew_member_certificate(
 ) -> r.MemberCertificateReply:
     """Renew this node's certificate."""
     check_here(ctx.core, request.name)
-    return described(await ctx.core.certificates.renew())
+    return described(await ctx.core.cluster_ports.certificates.renew())
 
 
 def described(credentials: NodeCredentials) -> r.MemberCertificateReply:

@@ -15,7 +15,9 @@ from blixard.security.certificate_request import read_request
 from blixard.security.issuing import Issued
 from blixard.security.node_identity import NodeIdentity
 from blixard.services.audit.service import record_denied
-from blixard.services.base.context import Core, Decision, Moves, Request
+from blixard.services.base.context import Decision, Request
+from blixard.services.base.node_context import Core
+from blixard.services.base.ports import Moves
 from blixard.services.replication.last_copies import check_before_leaving
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import removal
@@ -38,7 +40,7 @@ async def join_cluster(ctx: Request, request: r.JoinClusterRequest) -> r.JoinClu
     core = ctx.core
     try:
         _examine(core, request)
-        await in_thread(partial(core.issuer.check, core.state.cluster_id, _now(core)))
+        await in_thread(partial(core.cluster_ports.issuer.check, core.state.cluster_id, _now(core)))
     except BlixardError as error:
         record_denied(core, ctx.call, error)
         raise
@@ -56,7 +58,7 @@ async def join_cluster(ctx: Request, request: r.JoinClusterRequest) -> r.JoinClu
 
     if request.shows and ctx.repeated() is None:
         ctx.rehearse(decide(core.state).body)
-        if why := await core.look_back(request.address, request.shows):
+        if why := await core.cluster_ports.look_back(request.address, request.shows):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"{core.node} does not reach {request.name} where it says that members do: {why}. "
@@ -77,7 +79,7 @@ async def join_cluster(ctx: Request, request: r.JoinClusterRequest) -> r.JoinClu
     return r.JoinClusterReply(
         cluster_id=state.cluster_id,
         id=number,
-        incarnation=core.incarnation,
+        incarnation=core.cluster_ports.incarnation,
         certificate=issued.certificate.decode(),
         ca_certificate=issued.ca_certificate.decode(),
         secrets=issued.secrets,
@@ -110,7 +112,7 @@ async def enter_cluster(ctx: Request, request: r.EnterClusterRequest) -> r.Enter
     again = enrolment.parse(request.enrolment_token).pins(ctx.core.ca_sha256)
     if not again and (why := why_not_entered(ctx.core.state, ctx.core.node)):
         raise BlixardError(Code.FAILED_PRECONDITION, why)
-    return await entered(ctx.core.moves, request)
+    return await entered(ctx.core.cluster_ports.moves, request)
 
 
 async def entered(moves: Moves, request: r.EnterClusterRequest) -> r.EnterClusterReply:
@@ -145,7 +147,7 @@ async def leave_cluster(ctx: Request, request: r.LeaveClusterRequest) -> r.Leave
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"{core.node} still has {contents}", field="data_lost"
         )
-    await core.moves.leave()
+    await core.cluster_ports.moves.leave()
     return r.LeaveClusterReply()
 
 
@@ -166,7 +168,7 @@ async def _issue(core: Core, certificate_request: str, member: MemberRecord) -> 
     requested = read_request(certificate_request.encode())
     voter = member.role is MemberRole.VOTER
     return await in_thread(
-        partial(core.issuer.issue, requested, identity, voter=voter, now=_now(core))
+        partial(core.cluster_ports.issuer.issue, requested, identity, voter=voter, now=_now(core))
     )
 
 

@@ -15,7 +15,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRecord, MemberRole
 from blixard.reconcile.cluster.members import why_undecided
 from blixard.scheduler.placement import replica_warnings
-from blixard.services.base.context import Core, Decision, Request
+from blixard.services.base.context import Decision, Request
+from blixard.services.base.node_context import Core
 from blixard.services.cluster.reachability import as_heard_here
 from blixard.services.replication.last_copies import check_before_removal
 from blixard.services.views.members import member_views
@@ -27,11 +28,11 @@ LOOK_SECONDS = 0.1
 
 def membership(core: Core) -> Membership:
     """Return the membership interface. :raises BlixardError: UNSUPPORTED if the engine has none."""
-    if core.membership is None:
+    if core.cluster_ports.membership is None:
         raise BlixardError(
             Code.UNSUPPORTED, "the consensus engine of this cluster keeps no members of its own"
         )
-    return core.membership
+    return core.cluster_ports.membership
 
 
 class MemberService:
@@ -140,7 +141,7 @@ class MemberService:
                 f"{core.node} knows its own address: its settings say it. Tell it of the others",
                 field="name",
             )
-        core.locate(member.id, request.address)
+        core.cluster_ports.peers.locate(member.id, request.address)
         try:
             await core.ask(member.name, r.HealthCheckRequest())
         except BlixardError as error:

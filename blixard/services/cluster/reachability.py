@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from blixard.model.cluster import Member, MemberState
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import HealthCheckRequest
-from blixard.services.base.context import Core
+from blixard.services.base.node_context import Core
 
 SECONDS = 3.0
 """The probe timeout, short because the caller is diagnosing a current problem."""

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from blixard import __version__
 from blixard.model import requests as r
 from blixard.model.cluster import Node
 from blixard.model.vm import VmState
-from blixard.services.base.context import Core, Request
+from blixard.services.base.context import Request
+from blixard.services.base.node_context import Core
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
 from blixard.state.replication import split_brains
@@ -30,7 +32,7 @@ class ClusterService:
         return r.GetClusterStatusReply(
             cluster_id=state.cluster_id,
             leader=_leader(core),
-            version=core.version,
+            version=__version__,
             applied_index=core.consensus.applied_index,
             nodes=_nodes(state),
             vms=len(vms),
@@ -57,9 +59,9 @@ class ClusterService:
 
 def _leader(core: Core) -> str:
     """Return the leader's name, or '' if there is no leader."""
-    if core.membership is None:
+    if core.cluster_ports.membership is None:
         return core.consensus.members()[0]
-    member = core.state.member_of(core.membership.standing().leader)
+    member = core.state.member_of(core.cluster_ports.membership.standing().leader)
     return "" if member is None else member.name
 
 

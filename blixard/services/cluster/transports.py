@@ -12,4 +12,4 @@ async def get_transport_status(
 ) -> r.TransportStatusReply:
     """Return the settings, circuit breaker states and statistics of each transport."""
     check_here(ctx.core, request.name)
-    return ctx.core.transports()
+    return ctx.core.cluster_ports.peers.transports()

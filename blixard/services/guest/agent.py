@@ -41,7 +41,7 @@ async def exec_in_vm(ctx: Request, request: r.ExecInVmRequest) -> AsyncIterator[
     lost = f"whether {command.argv[0]!r} has ended is not known, and it may still run there"
     async with (
         minding_moves(ctx.core, record, lost),
-        aclosing(ctx.core.guests().run_in_guest(record.uuid, command)) as outputs,
+        aclosing(ctx.core.hypervisor().run_in_guest(record.uuid, command)) as outputs,
     ):
         async for output in outputs:
             yield exec_item(output)
@@ -69,7 +69,7 @@ async def copy_to_vm(ctx: Request, request: r.CopyToVmRequest) -> r.CopyToVmRepl
     assert body is not None
     record = await _begin(ctx, request.name, _subject(request))
     lost = f"whether {request.path or request.directory} is whole there is not known; copy it again"
-    guests, body = ctx.core.guests(), _as_declared(request, body)
+    guests, body = ctx.core.hypervisor(), _as_declared(request, body)
     async with minding_moves(ctx.core, record, lost):
         if request.directory:
             file = await guests.write_directory(record.uuid, _directory(request), body)
@@ -89,7 +89,7 @@ async def copy_from_vm(
     :raises BlixardError: see GuestAgents.read_from_guest.
     """
     record = await _begin(ctx, request.name, _subject(request))
-    guests = ctx.core.guests()
+    guests = ctx.core.hypervisor()
     read = guests.read_directory if request.directory else guests.read_from_guest
     path = request.path or _directory(request)
     async with (

@@ -10,7 +10,7 @@ from pathlib import Path
 from blixard.aiokit.filewatch import FileWatch
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.services.base.context import Core
+from blixard.services.base.node_context import Core
 from blixard.services.guest.console_log import CHUNK_BYTES, LogReader, newest_start, tail_start
 from blixard.services.guest.migrated_sessions import leaves, was_live
 

@@ -106,7 +106,7 @@ class Consoles:
         try:
             if before is not None:
                 await before.give_way(session.holder)
-            stream = session.stream = await ctx.core.console(record.uuid, force=force)
+            stream = session.stream = await ctx.core.hypervisor().console(record.uuid, force=force)
             try:
                 if session.successor:  # taken over while the stream was being opened
                     await stream.close()

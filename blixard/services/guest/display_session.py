@@ -67,7 +67,7 @@ async def _session(ctx: Request, record: VmRecord) -> AsyncIterator[tuple[_Sessi
     principal = ctx.call.principal.describe()
     log = _log.bind(vm=record.name, principal=principal, wire=ctx.call.wire)
     try:
-        stream = await ctx.core.display(record.uuid)
+        stream = await ctx.core.hypervisor().display(record.uuid)
     except BlixardError as error:
         raise _explained(record, error) from error
     try:

@@ -11,7 +11,7 @@ from msgspec import UNSET
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import MigrationWay, OperationRecord
 from blixard.model.record import VmRecord
-from blixard.services.base.context import Core
+from blixard.services.base.node_context import Core
 
 DECIDED_SECONDS = 10.0
 """How long to wait for the state to record that a guest has migrated."""

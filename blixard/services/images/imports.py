@@ -24,7 +24,8 @@ from blixard.model.image import ImageFormat, SourceFile
 from blixard.model.record import ImageRecord
 from blixard.security.policy import Resource
 from blixard.services.authz.actions import SEE_IMAGE
-from blixard.services.base.context import Core, Request
+from blixard.services.base.context import Request
+from blixard.services.base.node_context import Core
 from blixard.services.images import sources as image_sources
 from blixard.services.images.orphan_sweep import Arrivals
 from blixard.services.images.progress import follow, last_item
@@ -128,7 +129,7 @@ class ImageImports:
         with fields(source="url", size="url"):
             async with self._arrivals.importing():
                 items = follow(
-                    lambda progress, stepped: ctx.core.fetcher.fetch(
+                    lambda progress, stepped: ctx.core.image_ports.fetcher.fetch(
                         request.url,
                         declared_format=_format(request.format),
                         expected_sha256=sums.sha256,
@@ -194,9 +195,9 @@ class ImageImports:
             ctx.check_level(c.SOURCE_LEVEL)
         record = image_record(ctx, request, stored)
         same_as = same_content(ctx.core.state, record)
-        async with ctx.core.copies.keep(stored.sha256):
+        async with ctx.core.image_ports.copies.keep(stored.sha256):
             outcome = await ctx.commit(lambda state: decide_put(state, record))
-        healed = await ctx.core.image_health.report(stored.sha256, damaged=False)
+        healed = await ctx.core.image_ports.health.report(stored.sha256, damaged=False)
         # The image may have been deleted again in the meantime.
         image = ctx.core.state.images.get(record.key, record)
         return r.ImageReply(
@@ -267,7 +268,9 @@ async def _listed(core: Core, request: r.FetchVmImageRequest) -> str | None:
     is_same_origin = same_origin(parse_url(address), parse_url(request.url))
     headers = image_sources.headers(request) if is_same_origin else {}
     with fields(url="checksum"):
-        data = await core.fetcher.read(address, headers, max_bytes=checksums.TEXT_BYTES_MAX)
+        data = await core.image_ports.fetcher.read(
+            address, headers, max_bytes=checksums.TEXT_BYTES_MAX
+        )
     return checksums.decoded(data)
 
 
@@ -301,7 +304,7 @@ def fields(**names: str) -> Iterator[None]:
 @asynccontextmanager
 async def open_source(core: Core, path: str) -> AsyncIterator[int]:
     """Open a file on this node for import. :raises BlixardError: see `open_beneath`."""
-    fd = await in_thread(lambda: open_beneath(core.import_dirs, path), undo=os.close)
+    fd = await in_thread(lambda: open_beneath(core.image_ports.import_dirs, path), undo=os.close)
     try:
         yield fd
     finally:

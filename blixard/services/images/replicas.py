@@ -10,7 +10,8 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import ImageRecord
 from blixard.reconcile.images.plan import asked_for, contents, predicted, user_named
-from blixard.services.base.context import Ask, Core, Request
+from blixard.services.base.context import Request
+from blixard.services.base.node_context import Ask, Core
 from blixard.services.images.distribution import find
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
@@ -42,7 +43,7 @@ async def drop_vm_image_copy(ctx: Request, request: r.DropVmImageCopyRequest) ->
     image = find(core.state, request.name, request.version)
     present = core.node in image.holders or await core.images.is_sound(image.sha256)
     if present:
-        await core.copies.give_up(image.sha256)
+        await core.image_ports.copies.give_up(image.sha256)
     image = core.state.images.get(image.key, image)
     return r.ImageReply(image=views.image(image, core.state), changed=present)
 

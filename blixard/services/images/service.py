@@ -16,7 +16,8 @@ from blixard.model.record import Outcome
 from blixard.model.tenant import named
 from blixard.security.policy import Resource
 from blixard.services.authz.actions import UPLOAD
-from blixard.services.base.context import Core, Decision, Request
+from blixard.services.base.context import Decision, Request
+from blixard.services.base.node_context import Core
 from blixard.services.base.pages import page
 from blixard.services.images import sources as image_sources
 from blixard.services.images.distribution import declared
@@ -68,7 +69,7 @@ class ImageService:
                 if isinstance(item, Finished):
                     # Query the store again, because an import may have replaced the file meanwhile.
                     sound = await ctx.core.images.is_sound(record.sha256)
-                    await ctx.core.image_health.report(record.sha256, damaged=not sound)
+                    await ctx.core.image_ports.health.report(record.sha256, damaged=not sound)
                     yield r.VerifyProgress(
                         done_bytes=size, total_bytes=size, done=True, problem=item.result
                     )
@@ -122,7 +123,7 @@ class ImageService:
             await ctx.note(place)
             place = None
         decide = decide_put if place is None else decide_place
-        async with ctx.core.copies.keep(stored.sha256):
+        async with ctx.core.image_ports.copies.keep(stored.sha256):
             outcome = await ctx.commit(lambda state: decide(state, new, memo))
         done = memo if outcome is None else memo_of(outcome)
         return _applied(core, key, done, outcome is not None, same_as)

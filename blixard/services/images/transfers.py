@@ -18,7 +18,8 @@ from blixard.model.sizes import format_bytes
 from blixard.model.transfer import Priority, Transfer, TransferPhase
 from blixard.reconcile.images.eviction import CALM_PERCENT, Room, without_room
 from blixard.reconcile.images.plan import Want, contents, wants
-from blixard.services.base.context import Core, Request
+from blixard.services.base.context import Request
+from blixard.services.base.node_context import Core
 from blixard.services.images.distribution import find
 from blixard.services.images.replicas import check_here
 from blixard.state.cluster import ClusterState
@@ -73,7 +74,7 @@ async def cancel_image_transfer(
     core = ctx.core
     check_here(core, request.node)
     sha256 = find(core.state, request.name, request.version).sha256
-    mover = core.mover()
+    mover = core.image_ports.mover
     running = {transfer.sha256 for transfer in mover.transfers() if transfer.phase not in _ENDED}
     if sha256 in running:
         await mover.cancel(sha256)
@@ -177,7 +178,7 @@ class _Listing:
 
     def _here(self) -> Iterator[r.ImageTransfer]:
         known = contents(self._core.state)
-        for transfer in self._core.mover().transfers():
+        for transfer in self._core.image_ports.mover.transfers():
             image = next(filter(self._matches, known.get(transfer.sha256, ())), None)
             if image is not None:
                 yield _view(self._core.node, image, transfer)
@@ -186,7 +187,9 @@ class _Listing:
         """Return the pending transfers to this node that are blocked by a lack of disk space."""
         core, known = self._core, contents(self._core.state)
         moving = {
-            transfer.sha256 for transfer in core.mover().transfers() if transfer.phase not in _ENDED
+            transfer.sha256
+            for transfer in core.image_ports.mover.transfers()
+            if transfer.phase not in _ENDED
         }
         due = [want for (node, _), want in self._due.items() if node == core.node]
         if not (due := [want for want in due if want.sha256 not in moving]):

@@ -29,7 +29,8 @@ from blixard.model.foreign import ForeignDomain
 from blixard.model.image import ImageFormat
 from blixard.model.vm import Vm, VmSpec
 from blixard.scheduler.vm.update import given_fields
-from blixard.services.base.context import Core, Request
+from blixard.services.base.context import Request
+from blixard.services.base.node_context import Core
 from blixard.services.images.orphan_sweep import Arrivals
 from blixard.services.images.progress import Finished, watched
 from blixard.services.importing import orphans
@@ -44,7 +45,7 @@ async def list_foreign_domains(
     ctx: Request, request: r.ListForeignDomainsRequest
 ) -> r.ListForeignDomainsReply:
     """List this node's unmanaged domains, each with the reason if it cannot be adopted."""
-    domains = await ctx.core.adopting().foreign(orphans.left(ctx.core))
+    domains = await ctx.core.hypervisor().foreign(orphans.left(ctx.core))
     volumes = await in_thread(partial(orphans.volumes, ctx.core))
     return r.ListForeignDomainsReply(domains=(*domains, *volumes))
 
@@ -57,7 +58,7 @@ async def discard_foreign_domain(
         volume = discardable(await in_thread(partial(orphans.volumes, ctx.core)), request.domain)
         await in_thread(partial(remove_volume, Path(volume.disk_path)))
     else:
-        await ctx.core.adopting().discard_foreign(request.domain, orphans.left(ctx.core))
+        await ctx.core.hypervisor().discard_foreign(request.domain, orphans.left(ctx.core))
     _log.warning("removed what was left of a VM", domain=request.domain, by=ctx.call.principal.name)
     return r.DiscardForeignDomainReply()
 
@@ -72,7 +73,7 @@ def adopt_vm(
         if (known := ctx.repeated()) is not None:
             yield r.AdoptProgress(vm=made_by(core, known, request.spec.name))
             return
-        domain, machine = await core.adopting().describe(request.domain, orphans.left(core))
+        domain, machine = await core.hypervisor().describe(request.domain, orphans.left(core))
         own = fitting.spec_for(machine, request.spec.name, core.state.macs)
         spec, volumes = _wished(machine, own, request), [disk.volume for disk in own.disks]
         landing = Landing(ctx, spec, request.power, volumes=volumes)
@@ -118,7 +119,7 @@ async def _boot_state(
     if machine.variables is not None and machine.secure_boot >= spec.secure_boot:
         variables = await in_thread(partial(nvram_tpm.read, Path(machine.variables.file)))
     if machine.tpm_state is not None:
-        tpm = await core.adopting().tpm_of(domain.uuid)
+        tpm = await core.hypervisor().tpm_of(domain.uuid)
     return BootState(variables=variables_in(variables), tpm=tpm_in(tpm))
 
 
@@ -134,7 +135,7 @@ async def _copied(
         return not task.cancelling()
 
     async def copy(disk: int, fd: int) -> ImageFormat:
-        export = core.adopting().export_foreign
+        export = core.hypervisor().export_foreign
         format_ = await export(domain, fd, proceed, orphans.left(core), disk=disk)
         if format_ is None:
             raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)

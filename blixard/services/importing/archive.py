@@ -20,7 +20,8 @@ from blixard.model.image import ImageFormat
 from blixard.model.vm import VmSpec
 from blixard.model.vm_archive import DISKS
 from blixard.scheduler.vm import nics
-from blixard.services.base.context import Core, Request
+from blixard.services.base.context import Request
+from blixard.services.base.node_context import Core
 from blixard.services.images.imports import fields
 from blixard.services.images.orphan_sweep import Arrivals
 from blixard.services.importing.archive_reader import ArchiveReader

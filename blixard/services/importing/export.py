@@ -29,7 +29,8 @@ from blixard.model.image import ImageFormat
 from blixard.model.record import VmRecord
 from blixard.model.stored_spec import stored_spec
 from blixard.model.vm import Firmware
-from blixard.services.base.context import Core, Request
+from blixard.services.base.context import Request
+from blixard.services.base.node_context import Core
 from blixard.services.images.progress import Finished, watched
 from blixard.state.vm.clones import OFF, why_not_cloned
 from blixard.state.vm.permits import why_busy
@@ -94,7 +95,7 @@ async def _put_together(
         return not task.cancelling() and now is not None and now.state in OFF
 
     async with core.images.hold(record.image_sha256):
-        format_ = await core.export_disk(record.uuid, fd, proceed)
+        format_ = await core.hypervisor().export_disk(record.uuid, fd, proceed)
     if format_ is None:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -140,7 +141,7 @@ async def _boot_state(core: Core, record: VmRecord) -> BootState:
     uefi = spec.firmware is Firmware.UEFI
     return BootState(
         variables=await in_thread(partial(nvram_tpm.read, file)) if uefi else b"",
-        tpm=await core.adopting().tpm_of(record.uuid) if spec.tpm else b"",
+        tpm=await core.hypervisor().tpm_of(record.uuid) if spec.tpm else b"",
     )
 
 

@@ -26,8 +26,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.record import Outcome
 from blixard.model.vm import VmSpec
 from blixard.model.volume import MIB
-from blixard.services.base.context import Core
 from blixard.services.base.generated_values import draw_uuid
+from blixard.services.base.node_context import Core
 
 _UNSURE = {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL}
 """Errors after which a proposed command may still be applied."""

@@ -30,7 +30,8 @@ from blixard.model.sizes import format_bytes
 from blixard.model.vm import VmSpec
 from blixard.model.vm_archive import refused
 from blixard.model.volume import MIB
-from blixard.services.base.context import Core, Request
+from blixard.services.base.context import Request
+from blixard.services.base.node_context import Core
 from blixard.services.importing import foreign_disks
 from blixard.services.importing.archive_reader import ArchiveReader
 from blixard.services.importing.export import scratch

@@ -17,7 +17,7 @@ from blixard.images.formats.containers import Form
 from blixard.images.importing.checksums import Published
 from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
-from blixard.services.base.context import Core
+from blixard.services.base.node_context import Core
 from blixard.services.importing.spool import spool
 
 _READABLE = 0o644

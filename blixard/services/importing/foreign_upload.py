@@ -22,7 +22,7 @@ from blixard.images.importing.prepare import unpack_to_tar
 from blixard.model import vm_archive
 from blixard.model.errors import BlixardError
 from blixard.model.vm_archive import refused
-from blixard.services.base.context import Core
+from blixard.services.base.node_context import Core
 from blixard.services.importing.archive_reader import ArchiveReader
 from blixard.services.importing.spool import Spool, spool
 

@@ -13,7 +13,7 @@ from blixard.hypervisor.contract.adoption import Left
 from blixard.hypervisor.disks.overlay import read_header
 from blixard.model.errors import BlixardError
 from blixard.model.foreign import ForeignDomain
-from blixard.services.base.context import Core
+from blixard.services.base.node_context import Core
 
 VOLUME = "volume-"
 """The prefix of an orphaned volume's UUID in lists of domains."""

@@ -23,7 +23,8 @@ from blixard.scheduler.plan import plan
 from blixard.scheduler.vm import nics
 from blixard.scheduler.vm.update import Plan, Wish, given_fields
 from blixard.services.authz.forbidden_nodes import barred_for_new
-from blixard.services.base.context import Core, Decision, Request
+from blixard.services.base.context import Decision, Request
+from blixard.services.base.node_context import Core
 from blixard.services.images.records import recorded_manifest
 from blixard.services.importing.extra_disks import Cargo
 from blixard.services.views import records as views
@@ -90,7 +91,7 @@ class Landing:
             assert outcome is not None, "there is always something to do"
             return outcome
 
-        async with ctx.core.copies.keep(stored.sha256):
+        async with ctx.core.image_ports.copies.keep(stored.sha256):
             return await cargo.deliver(self._wish.spec, propose)
 
     def _check_free(self, state: ClusterState) -> None:

@@ -12,7 +12,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.holes import data_runs, write_all
 from blixard.model.errors import BlixardError, Code
-from blixard.services.base.context import Core
+from blixard.services.base.node_context import Core
 from blixard.services.importing.export import scratch
 
 FREE_BYTES_MIN = 256 << 20

@@ -14,7 +14,8 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import MigrationWay, OperationRecord, Progress
 from blixard.model.record import VmRecord
 from blixard.scheduler.migration import estimate as move_time
-from blixard.services.base.context import Core, Request
+from blixard.services.base.context import Request
+from blixard.services.base.node_context import Core
 from blixard.state.cluster import ClusterState
 
 ANSWER_SECONDS = 5.0
@@ -105,7 +106,9 @@ async def measure_vm(ctx: Request, request: r.MeasureVmRequest) -> r.MeasureVmRe
 async def _measured(core: Core, vm: VmRecord) -> r.MeasureVmReply:
     volumes = [core.files.volume(core.state.volumes[disk.volume].uuid) for disk in vm.spec.disks]
     size = await asyncio.to_thread(_allocated, core.files.vm(vm.uuid).directory, volumes)
-    return r.MeasureVmReply(disk_bytes=size, why_not_live=await core.why_not_live(vm.uuid))
+    return r.MeasureVmReply(
+        disk_bytes=size, why_not_live=await core.hypervisor().why_not_live(vm.uuid)
+    )
 
 
 def _allocated(directory: Path, volumes: Iterable[Path]) -> int:

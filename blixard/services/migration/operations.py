@@ -17,7 +17,8 @@ from blixard.model.record import VmRecord
 from blixard.scheduler.migration.plan import Move, plan_move
 from blixard.scheduler.placement.filters import FORBIDDEN
 from blixard.security.policy import Resource
-from blixard.services.base.context import Core, Decision, Request
+from blixard.services.base.context import Decision, Request
+from blixard.services.base.node_context import Core
 from blixard.services.base.pages import page
 from blixard.services.base.resources import of
 from blixard.services.migration.estimate import forecast, look
@@ -164,7 +165,7 @@ async def admit_migration(ctx: Request, request: r.AdmitMigrationRequest) -> r.A
             f"operation {found.id} moves VM {found.name} from {found.source} to {found.target}",
             field="id",
         )
-    return r.AdmitMigrationReply(offer=await ctx.core.admit_guest(found))
+    return r.AdmitMigrationReply(offer=await ctx.core.guest_ports().migrations.admit(found))
 
 
 async def _tidied(core: Core, request: r.MigrateVmRequest) -> None:

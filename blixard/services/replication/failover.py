@@ -19,7 +19,8 @@ from blixard.model.vm import VmState
 from blixard.model.vm_recovery import RECOVERY_LEVEL, VmRecovery
 from blixard.scheduler.replication.failover import Planned, plan_recovery, told
 from blixard.services.backup.fencing import fencing_required, wait_until_silent
-from blixard.services.base.context import Core, Decision, Request
+from blixard.services.base.context import Decision, Request
+from blixard.services.base.node_context import Core
 from blixard.services.replication.newer_backups import newer_backup_note, newest_backup
 from blixard.services.views import records as views
 from blixard.services.views.disk_damage import why_unusable
@@ -192,7 +193,7 @@ async def _checked(core: Core, request: r.CheckVmDisksRequest) -> r.CheckVmDisks
         return r.CheckVmDisksReply(lost=f"on {vm.node}, {vm.report.message}" if failed else "")
     find_missing = partial(_gone, dict(_files(core, vm)))
     if (gone := await in_thread(find_missing)) and request.end_guest:
-        await core.end_guest(vm.uuid)
+        await core.guest_ports().power_off(vm.uuid)
         gone = await in_thread(find_missing)  # a step in progress may have created the file
     if not gone:
         return r.CheckVmDisksReply(lost=await why_unusable(core, vm, end_guest=request.end_guest))

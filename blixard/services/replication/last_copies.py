@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
-from blixard.services.base.context import Core
+from blixard.services.base.node_context import Core
 from blixard.services.replication.failover import lost_disks
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import removal as losses

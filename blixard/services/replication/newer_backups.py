@@ -8,11 +8,11 @@ from datetime import UTC, datetime
 import structlog
 
 from blixard.aiokit.tasks import spawn
+from blixard.backups.catalog import backups_of
 from blixard.model.errors import BlixardError
 from blixard.model.record import VmRecord
 from blixard.model.vm_backup import VmBackup
-from blixard.services.backup.catalog import backups_of
-from blixard.services.base.context import Core
+from blixard.services.base.node_context import Core
 
 _log = structlog.get_logger(__name__)
 
@@ -25,7 +25,7 @@ async def newest_backup(core: Core, vm: VmRecord) -> VmBackup | None:
     found: list[VmBackup] = []
 
     async def look(store: str) -> None:
-        found.extend(await backups_of(core, vm.uuid, store=store))
+        found.extend(await backups_of(core.backups, vm.uuid, store=store))
 
     lookups = [
         spawn(look(store), name=f"backups of {vm.name}", on_failure=_log_failure)

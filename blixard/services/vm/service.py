@@ -17,7 +17,8 @@ from blixard.model.vm import DesiredState, Power, PowerAction, Vm, VmSpec, VmSta
 from blixard.scheduler.plan import name_now, plan
 from blixard.scheduler.vm.update import Plan, Wish, given_fields, taken
 from blixard.services.authz.forbidden_nodes import barred_for_new
-from blixard.services.base.context import Core, Decision, Request
+from blixard.services.base.context import Decision, Request
+from blixard.services.base.node_context import Core
 from blixard.services.base.pages import page
 from blixard.services.guest import display_session
 from blixard.services.guest.console import read_console

@@ -12,7 +12,8 @@ from blixard.model.record import VmRecord
 from blixard.model.snapshot import SnapshotRecord
 from blixard.model.vm import SnapshotState
 from blixard.scheduler.vm.update import reverting
-from blixard.services.base.context import Core, Decision, Request
+from blixard.services.base.context import Decision, Request
+from blixard.services.base.node_context import Core
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState
 from blixard.state.vm.snapshots import find

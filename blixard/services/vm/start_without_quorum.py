@@ -12,7 +12,8 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.services.audit.service import record_alone
-from blixard.services.base.context import Core, Request
+from blixard.services.base.context import Request
+from blixard.services.base.node_context import Core
 from blixard.services.views import records as views
 
 ANSWER_SECONDS = 5.0
@@ -35,7 +36,7 @@ async def start_vm_alone(ctx: Request, request: r.StartVmAloneRequest) -> r.VmRe
     await in_thread(core.audit.flush)
     now = datetime.fromtimestamp(core.now_ms() / 1000, UTC)
     caller = ctx.call.principal.describe()
-    await core.start_alone(
+    await core.guest_ports().starts_without_quorum.start_vm(
         vm, f"started without the cluster by {caller} at {now:%Y-%m-%d %H:%M:%S}Z"
     )
     return r.VmReply(vm=views.vm(vm, core.state))

@@ -11,7 +11,8 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.volume import Volume, VolumeRecord
 from blixard.scheduler.vm.disks import VolumePlan, plan_volume
-from blixard.services.base.context import Core, Decision, Request
+from blixard.services.base.context import Decision, Request
+from blixard.services.base.node_context import Core
 from blixard.services.base.pages import page
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState

@@ -14,7 +14,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm import Power, VmState, WaitCondition
-from blixard.services.base.context import Core
+from blixard.services.base.node_context import Core
 from blixard.services.guest.console import LineSearch, enter_watch
 from blixard.services.views import records as views
 from blixard.state.liveness import why_unknown

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, fields
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 from blixard.consensus.raft.engine import RaftEngine
@@ -15,7 +16,7 @@ from blixard.reconcile.cluster.clock_loop import ClockLoop
 from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.reconcile.cluster.member_loop import MemberLoop
 from blixard.security.secretbox import SecretBox
-from blixard.services.base.context import Core
+from blixard.services.base.node_context import Core
 from blixard.services.base.pending_placements import Coming
 from blixard.services.pipeline import Pipeline
 from tests.sim.core_watch import Invariants, Watch
@@ -129,7 +130,7 @@ class Process:
         parts |= {
             "node": self._node.name,
             "consensus": WatchedEngine(self.engine, self._setting.history),
-            "membership": self.engine,
+            "cluster_ports": SimpleNamespace(membership=self.engine),
             "machine": self.machine,
             "now_ms": self.clocks.now_ms,
             "clocks": self.clocks,

@@ -11,14 +11,14 @@ from collections.abc import AsyncIterator, Callable, Collection, Iterable, Seque
 from contextlib import asynccontextmanager
 from weakref import WeakKeyDictionary
 
+from blixard.backups.catalog import backups_of
 from blixard.backups.stores import Stores
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import BackupAmounts
 from blixard.model.record import VmRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.model.volume import MIB
-from blixard.services.backup.catalog import backups_of
-from blixard.services.base.context import Core
+from blixard.reconcile.backup.ports import BackupPorts
 from blixard.state.access import quotas
 
 USAGE_SECONDS = 5.0
@@ -37,13 +37,13 @@ class QuotaExceededError(BlixardError):
 
 @asynccontextmanager
 async def within_quota(
-    core: Core, vm: VmRecord, store: str, backup_id: str, expiring: Expiring | None = None
+    ports: BackupPorts, vm: VmRecord, store: str, backup_id: str, expiring: Expiring | None = None
 ) -> AsyncIterator[None]:
     """Admit a backup of a VM, and count it while the block takes it.
 
     :raises QuotaExceededError: before the block is entered.
     """
-    state = core.machine.state
+    state = ports.state()
     limits = quotas.backup_limits(state, vm.owner)
     if limits == BackupAmounts():
         yield
@@ -51,17 +51,17 @@ async def within_quota(
     volumes = filter(None, (state.volumes.get(disk.volume) for disk in vm.spec.disks))
     new = VmBackup(
         id=backup_id,
-        store=core.backups.named(store),
+        store=ports.stores.named(store),
         uuid=vm.uuid,
         tenant=vm.owner,
         size_bytes=vm.disk_bytes + sum(volume.size_mib for volume in volumes) * MIB,
         cluster_id=state.cluster_id,
     )
-    running = _running.setdefault(core.backups, [])
+    running = _running.setdefault(ports.stores, [])
     earlier = [backup for backup in running if backup.store == new.store]
     running.append(new)
     try:
-        stored = await backups_of(core, store=new.store)
+        stored = await backups_of(ports.stores, store=new.store)
         if all(backup.id != backup_id for backup in stored):  # else this is a retry
             gone = () if expiring is None else expiring(stored)
             counted = {backup.id: backup for backup in (*earlier, *stored) if backup.id not in gone}
@@ -72,18 +72,18 @@ async def within_quota(
         running.remove(new)
 
 
-async def usage(core: Core, tenants: Iterable[str]) -> dict[str, BackupAmounts]:
+async def usage(ports: BackupPorts, tenants: Iterable[str]) -> dict[str, BackupAmounts]:
     """Return each limited tenant's usage: the maximum over this node's stores.
 
     The result is empty if a store does not answer in time.
     """
-    state = core.machine.state
+    state = ports.state()
     limited = [name for name in tenants if quotas.backup_limits(state, name) != BackupAmounts()]
     if not limited:
         return {}
     try:
         async with asyncio.timeout(USAGE_SECONDS):
-            stores = [await backups_of(core, store=name) for name in core.backups.paths]
+            stores = [await backups_of(ports.stores, store=name) for name in ports.stores.paths]
     except (BlixardError, TimeoutError):
         return {}
     found = {}

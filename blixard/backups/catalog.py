@@ -14,9 +14,9 @@ from blixard.backups import marks
 from blixard.backups.manifest import Label, label_of
 from blixard.backups.packs import Damaged
 from blixard.backups.pruning import Freed
+from blixard.backups.stores import Stores
 from blixard.backups.visit import Store
 from blixard.model.vm_backup import VmBackup
-from blixard.services.base.context import Core
 
 
 class Found(NamedTuple):
@@ -26,26 +26,26 @@ class Found(NamedTuple):
     unreadable: dict[Label, str]
 
 
-async def find(core: Core, store: str, wanted: Callable[[Label], bool]) -> Found:
+async def find(stores: Stores, store: str, wanted: Callable[[Label], bool]) -> Found:
     """Return the backups whose label matches.
 
     :param wanted: the filter, which runs in another thread.
     :raises BlixardError: if the store cannot be read.
     """
-    async with core.backups.visit(store) as visit:
+    async with stores.visit(store) as visit:
         return await visit.run(partial(_found, wanted=wanted))
 
 
-async def backups_of(core: Core, uuid: str = "", *, store: str) -> tuple[VmBackup, ...]:
+async def backups_of(stores: Stores, uuid: str = "", *, store: str) -> tuple[VmBackup, ...]:
     """Return the backups of one VM or all VMs, oldest first. :raises BlixardError: as `find`."""
-    return (await find(core, store, lambda label: uuid in {"", label.uuid})).backups
+    return (await find(stores, store, lambda label: uuid in {"", label.uuid})).backups
 
 
 async def with_damage(
-    core: Core, backups: Sequence[VmBackup], *, store: str
+    stores: Stores, backups: Sequence[VmBackup], *, store: str
 ) -> tuple[VmBackup, ...]:
     """Return the backups with `damage` set from their marks. :raises BlixardError: as `find`."""
-    async with core.backups.visit(store) as visit:
+    async with stores.visit(store) as visit:
         return await visit.run(partial(_with_damage, backups=backups))
 
 
@@ -61,13 +61,13 @@ def damage_warning(name: str, count: int) -> str:
     return f"{subject} damaged and cannot be restored: see 'blixard vm backup list {name}'"
 
 
-async def delete_backups(core: Core, backups: Sequence[VmBackup], *, store: str) -> Freed:
+async def delete_backups(stores: Stores, backups: Sequence[VmBackup], *, store: str) -> Freed:
     """Delete backups and free unreferenced chunks. :raises BlixardError: if the store fails."""
-    async with core.backups.visit(store) as visit:
+    async with stores.visit(store) as visit:
         own_bytes = await visit.run(
             partial(_delete, labels=[label_of(backup) for backup in backups])
         )
-    freed = await core.backups.prune(store)
+    freed = await stores.prune(store)
     return freed._replace(freed_bytes=freed.freed_bytes + own_bytes)
 
 

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.backups import contents, manifest, marks
+from blixard.backups.catalog import damage_warning
 from blixard.backups.disk_copy import DiskCopy
 from blixard.backups.health import read_health
 from blixard.backups.lease import Purpose
@@ -35,8 +36,7 @@ from blixard.model.record import VmRecord
 from blixard.model.stored_spec import stored_spec
 from blixard.model.vm import VmState
 from blixard.model.vm_backup import VmBackup
-from blixard.services.backup.catalog import damage_warning
-from blixard.services.base.context import Core
+from blixard.reconcile.backup.ports import BackupPorts
 
 _log = structlog.get_logger(__name__)
 
@@ -68,7 +68,7 @@ class Moved(BlixardError):
 
 
 async def take_backup(
-    core: Core,
+    ports: BackupPorts,
     uuid: str,
     *,
     store: str,
@@ -82,13 +82,13 @@ async def take_backup(
     :param full: read all of the disks, and verify each chunk that is reused from the store.
     :raises BlixardError: `Moved`, among others.
     """
-    stores = core.backups
+    stores = ports.stores
     store = stores.named(store)
     lock = _taking.setdefault((id(stores), store, uuid), asyncio.Lock())
 
     async def attempt(*, full: bool) -> Taken:
         async with stores.visit(store) as visit:
-            taking = _Taking(core, uuid, visit, progress or (lambda done, total: None))
+            taking = _Taking(ports, uuid, visit, progress or (lambda done, total: None))
             return await taking.run(backup_id, schedule, full=full)
 
     async with lock, stores.places[store]:
@@ -101,13 +101,13 @@ async def take_backup(
             except Damaged as error:
                 message = f"backup store {store} {error}: check its disks, and try again"
                 raise BlixardError(Code.FAILED_PRECONDITION, message, field="store") from error
-    warnings = await _after_backup(core, store, taken.backup)
+    warnings = await _after_backup(ports, store, taken.backup)
     return Taken(replace(taken.backup, store=store), (*taken.warnings, *warnings))
 
 
-async def _after_backup(core: Core, store: str, backup: VmBackup) -> tuple[str, ...]:
+async def _after_backup(ports: BackupPorts, store: str, backup: VmBackup) -> tuple[str, ...]:
     """Update the damage marks, and free space. The backup is complete, whatever fails here."""
-    stores, damaged = core.backups, 0
+    stores, damaged = ports.stores, 0
     try:
         async with stores.visit(store) as visit:
             damaged = await visit.run(partial(_assess, uuid=backup.uuid))
@@ -132,8 +132,8 @@ class _Moment(NamedTuple):
 
 
 class _Taking:
-    def __init__(self, core: Core, uuid: str, visit: Visit, progress: Progress) -> None:
-        self._core, self._uuid, self._visit, self._progress = core, uuid, visit, progress
+    def __init__(self, ports: BackupPorts, uuid: str, visit: Visit, progress: Progress) -> None:
+        self._ports, self._uuid, self._visit, self._progress = ports, uuid, visit, progress
         self._disks: dict[str, DiskCopy] = {}
         self._since = self._freeze_problem = ""
         self._read_bytes = self._total_bytes = 0
@@ -172,27 +172,27 @@ class _Taking:
 
     async def _at_rest(self) -> VmRecord:
         """Wait until the VM is created and not migrating. :raises BlixardError: if it is gone."""
-        async for _ in self._core.consensus.watch():
+        async for _ in self._ports.watch():
             vm = self._record()
             if vm.moving is UNSET and vm.report.state is not VmState.CREATING:
                 return vm
         raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
 
     def _record(self) -> VmRecord:
-        vm = self._core.machine.state.vms.get(self._uuid)
+        vm = self._ports.state().vms.get(self._uuid)
         if vm is None or vm.deleting:
             raise BlixardError(Code.NOT_FOUND, "the VM was deleted before its backup was whole")
-        if vm.node != self._core.node:
+        if vm.node != self._ports.node:
             raise Moved(vm)
         return vm
 
     async def _image(self, vm: VmRecord, last: manifest.Image | None) -> manifest.Image:
-        known = self._core.backups.images
+        known = self._ports.stores.images
         content = known.get(vm.image_sha256) if last is None else last.content
         if content is None or not await self._visit.run(partial(_has, contents_=[content])):
             content = await self._read_image(vm)
         known[vm.image_sha256] = content
-        state = self._core.machine.state
+        state = self._ports.state()
         record = state.image_by_content(vm.image_sha256)
         name, _, version = vm.image.partition(":")
         named = state.images.get(vm.image)
@@ -207,7 +207,7 @@ class _Taking:
         )
 
     async def _read_image(self, vm: VmRecord) -> Content:
-        async with self._core.copies.hold(vm.image_sha256) as path:
+        async with self._ports.images.hold(vm.image_sha256) as path:
             with storage_errors(path.parent, f"read image {vm.image}"):
                 copy = await in_thread(partial(contents.FileCopy, path))
             while copy.done_bytes < copy.size_bytes:
@@ -227,7 +227,7 @@ class _Taking:
         while setbacks < SETBACKS_MAX:
             before = await self._at_rest()
             try:
-                async with self._core.checkpoints().checkpoint(
+                async with self._ports.hypervisor().checkpoint(
                     self._uuid,
                     chain=f"backup-{store_id}",
                     since=self._since,
@@ -253,7 +253,7 @@ class _Taking:
 
     async def _read(self, reading: Reading) -> _Moment | None:
         """Copy the dirty blocks at a checkpoint. Return None if another operation interrupts."""
-        vm, at_ms, state = self._record(), self._core.now_ms(), self._core.machine.state
+        vm, at_ms, state = self._record(), self._ports.now_ms(), self._ports.state()
         read = {Path(path).stem: reader for path, reader in reading.volumes.items()}
         attached = (state.volumes[disk.volume] for disk in vm.spec.disks)
         volumes = {volume.uuid: volume.name for volume in attached if volume.uuid in read}
@@ -307,7 +307,7 @@ class _Taking:
             incremental=self._disks[_ROOT].incremental,
             quiesced=moment.quiesced,
             schedule=schedule,
-            cluster_id=self._core.machine.state.cluster_id,
+            cluster_id=self._ports.state().cluster_id,
         )
 
     def _publish(

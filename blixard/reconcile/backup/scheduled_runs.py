@@ -2,53 +2,40 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 
-import msgspec
-
+from blixard.backups.catalog import backups_of, delete_backups
 from blixard.backups.manifest import label_of
 from blixard.backups.packs import Damaged
 from blixard.backups.verifying import Assessor
 from blixard.backups.visit import Store
 from blixard.config.time_zones import zone_or_utc
-from blixard.model import command as c
 from blixard.model import requests as r
-from blixard.model.audit import AuditEvent
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import Outcome, VmRecord
+from blixard.model.record import VmRecord
 from blixard.model.schedule import ScheduleRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.model.vm_backup_commands import NoteVmBackups
+from blixard.reconcile.backup.create import take_backup
+from blixard.reconcile.backup.ports import BackupPorts, ScheduleAuthorizer
+from blixard.reconcile.backup.quota import QuotaExceededError, within_quota
+from blixard.reconcile.outcomes import accepted
 from blixard.scheduler.backup.ownership import took
 from blixard.scheduler.backup.retention import Dated, kept
-from blixard.security.policy import Resource
-from blixard.security.principal import Principal
-from blixard.services.authz.actions import DELETE_BACKUPS, TAKE_BACKUP
-from blixard.services.authz.authorizer import Judge
-from blixard.services.backup.catalog import backups_of, delete_backups
-from blixard.services.backup.create import take_backup
-from blixard.services.backup.quota import QuotaExceededError, within_quota
-from blixard.services.base.context import Core, accepted
-from blixard.services.base.resources import of, of_backup
 
 
 class ScheduledBackups:
-    """Implements `blixard.reconcile.backup.schedule_loop.Backups`.
+    """The actions of a schedule for one local VM, given by UUID. All raise BlixardError."""
 
-    :param propose: commits a command on behalf of this node.
-    """
-
-    def __init__(
-        self, core: Core, judge: Judge, propose: Callable[[c.Body], Awaitable[Outcome]]
-    ) -> None:
-        self._core, self._judge, self._propose = core, judge, propose
+    def __init__(self, ports: BackupPorts, authorizer: ScheduleAuthorizer) -> None:
+        self._ports, self._authorizer = ports, authorizer
 
     async def take(self, schedule: ScheduleRecord, uuid: str, backup: str) -> tuple[str, ...]:
         """Take the backup with the given ID, and return its warnings."""
-        if (vm := self._core.state.vms.get(uuid)) is None:
+        if (vm := self._ports.state().vms.get(uuid)) is None:
             raise BlixardError(Code.NOT_FOUND, "the VM was deleted before its backup began")
-        await self._check(schedule, TAKE_BACKUP, of(vm))
+        await self._authorizer.check_backup(schedule, vm)
         try:
             return await self._take(schedule, vm, backup)
         except QuotaExceededError:
@@ -57,84 +44,43 @@ class ScheduledBackups:
             return await self._take(schedule, vm, backup)
 
     async def _take(self, schedule: ScheduleRecord, vm: VmRecord, backup: str) -> tuple[str, ...]:
-        core, store = self._core, schedule.spec.store
-        async with within_quota(core, vm, store, backup, partial(_expiring, core, schedule, vm)):
+        ports, store = self._ports, schedule.spec.store
+        async with within_quota(ports, vm, store, backup, partial(_expiring, ports, schedule, vm)):
             taken = await take_backup(
-                core, vm.uuid, store=store, backup_id=backup, schedule=schedule.name
+                ports, vm.uuid, store=store, backup_id=backup, schedule=schedule.name
             )
         return taken.warnings
 
     async def has(self, schedule: ScheduleRecord, uuid: str, backup: str) -> bool:
         """Return whether the store has the backup with the given ID."""
-        stored = await backups_of(self._core, uuid, store=schedule.spec.store)
+        stored = await backups_of(self._ports.stores, uuid, store=schedule.spec.store)
         return any(existing.id == backup for existing in stored)
 
     async def prune(self, name: str, uuid: str) -> None:
         """Apply the schedule's current retention rules, which may have changed during a backup."""
-        core = self._core
-        await core.consensus.read_index()
-        schedule, vm = core.state.schedules.get(name), core.state.vms.get(uuid)
+        ports = self._ports
+        await ports.read_index()
+        schedule, vm = ports.state().schedules.get(name), ports.state().vms.get(uuid)
         if schedule is None or vm is None or schedule.spec.paused or not schedule.covers(vm):
             return
         store = schedule.spec.store
-        verdicts = await retained(core, schedule, await backups_of(core, uuid, store=store))
+        verdicts = await retained(
+            ports, schedule, await backups_of(ports.stores, uuid, store=store)
+        )
         going = [verdict.backup for verdict in verdicts if not verdict.kept_by]
         if not going:
             return
-        await self._check(schedule, DELETE_BACKUPS, of(vm))
-        # One backup that a policy protects by its recorded labels must not keep all the others.
-        denials = {
-            resource: denial
-            for resource in set(map(of_backup, going))
-            if (denial := await self._denial(schedule, DELETE_BACKUPS, resource))
-        }
-        if going := [backup for backup in going if of_backup(backup) not in denials]:
-            accepted(await self._propose(deletion(vm, store, going)))
-            if hindrance := (await delete_backups(core, going, store=store)).hindrance:
+        going, denial = await self._authorizer.deletable(schedule, vm, going)
+        if going:
+            accepted(await ports.propose(deletion(vm, store, going)))
+            if hindrance := (await delete_backups(ports.stores, going, store=store)).hindrance:
                 raise BlixardError(Code.FAILED_PRECONDITION, told(hindrance, schedule))
-        for denial in denials.values():
+        if denial is not None:
             raise denial
-
-    async def _check(self, schedule: ScheduleRecord, method: str, vm: Resource) -> None:
-        if denial := await self._denial(schedule, method, vm):
-            raise denial
-
-    async def _denial(
-        self, schedule: ScheduleRecord, method: str, vm: Resource
-    ) -> BlixardError | None:
-        """Return and audit an error if a policy forbids the schedule's author to use a method."""
-        core, author = self._core, author_of(schedule)
-        state = core.state
-        if self._judge.behind(state):
-            await self._judge.prepare(state)
-        if author is None or not (policy := self._judge.why_not(state, author, method, vm)):
-            return None
-        core.audit.denied(
-            AuditEvent(
-                at_ms=core.now_ms(),
-                principal=author.describe(),
-                method=method,
-                resource=f"vm/{vm.name}",
-                fields=(f"schedule={schedule.name}",),
-                code=Code.PERMISSION_DENIED.value,
-                node=core.node,
-                tenant=vm.tenant,
-            )
-        )
-        return BlixardError(
-            Code.PERMISSION_DENIED,
-            f"policy {policy} forbids {author.describe()}, who has set the schedule, "
-            f"{method.partition('/')[2]} on VM {vm.name}",
-        )
-
-
-def author_of(schedule: ScheduleRecord) -> Principal | None:
-    """Return the principal that last changed the schedule, or None if none is recorded."""
-    return msgspec.msgpack.decode(schedule.author, type=Principal) if schedule.author else None
 
 
 async def retained(
-    core: Core, schedule: ScheduleRecord, backups: Sequence[VmBackup]
+    ports: BackupPorts, schedule: ScheduleRecord, backups: Sequence[VmBackup]
 ) -> list[r.RetainedBackup]:
     """Return the backups of one VM that the schedule took, each with the rules that keep it.
 
@@ -144,8 +90,10 @@ async def retained(
     :param backups: oldest first.
     :raises BlixardError: if the store cannot be read.
     """
-    own = {backup.id: backup for backup in backups if took(core.state.cluster_id, schedule, backup)}
-    zone, now_ms, intact = zone_or_utc(schedule.spec.time_zone), core.now_ms(), dict[str, bool]()
+    own = {
+        backup.id: backup for backup in backups if took(ports.state().cluster_id, schedule, backup)
+    }
+    zone, now_ms, intact = zone_or_utc(schedule.spec.time_zone), ports.now_ms(), dict[str, bool]()
     while True:
         dated = [
             Dated(key, backup.created_at_ms, intact.get(key, True)) for key, backup in own.items()
@@ -154,19 +102,19 @@ async def retained(
         unseen = [own[key] for key in rules if key not in intact]
         if len(rules) == len(own) or not unseen:
             return [r.RetainedBackup(backup=own[key], kept_by=rules.get(key, ())) for key in own]
-        async with core.backups.visit(schedule.spec.store) as visit:
+        async with ports.stores.visit(schedule.spec.store) as visit:
             intact |= await visit.run(partial(_wholeness, backups=unseen))
 
 
 def _expiring(
-    core: Core, schedule: ScheduleRecord, vm: VmRecord, backups: Sequence[VmBackup]
+    ports: BackupPorts, schedule: ScheduleRecord, vm: VmRecord, backups: Sequence[VmBackup]
 ) -> set[str]:
     """Return the IDs of the backups that retention keeps now but removes after one more backup.
 
     These do not count against the quota. Otherwise a schedule that keeps as many backups as the
     quota allows could never take another backup.
     """
-    cluster_id, now_ms = core.state.cluster_id, core.now_ms()
+    cluster_id, now_ms = ports.state().cluster_id, ports.now_ms()
     keep, zone = schedule.spec.keep, zone_or_utc(schedule.spec.time_zone)
     dated = [
         Dated(backup.id, backup.created_at_ms)

@@ -1,0 +1,29 @@
+"""Defines what a node's services and control loops need from the connections to other nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Protocol
+
+from blixard.hypervisor.contract.tunnels import Tunnels
+from blixard.images.ports import ImageMover
+from blixard.model.base import Value
+from blixard.reconcile.replication.ports import StandbyWays
+from blixard.services.base.ports import PeerConnections
+
+
+class PeerPorts(PeerConnections, Protocol):
+    """Calls and data channels to other nodes. `address` is this node's peer address."""
+
+    address: str
+    image_mover: ImageMover
+    tunnels: Tunnels
+    standby_ways: StandbyWays
+
+    async def ask(self, node: str, request: Value) -> Value:
+        """As `blixard.services.base.node_context.Ask`."""
+        ...
+
+    def strays(self) -> Mapping[int, str]:
+        """Return the addresses that differ from the members table, by member ID."""
+        ...

@@ -1,0 +1,54 @@
+"""The dependencies that the daemon passes to the code that takes and prunes backups."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from blixard.aiokit.watermark import Watch
+from blixard.backups.stores import Stores
+from blixard.hypervisor.contract.checkpoints import Checkpoints
+from blixard.model.command import Body
+from blixard.model.errors import BlixardError
+from blixard.model.record import Outcome, VmRecord
+from blixard.model.schedule import ScheduleRecord
+from blixard.model.vm_backup import VmBackup
+from blixard.reconcile.images.replicas import ImageCopies
+from blixard.state.cluster import ClusterState
+
+
+@dataclass(frozen=True, kw_only=True)
+class BackupPorts:
+    """The dependencies of a backup, whether an API call or a schedule starts the backup.
+
+    `state` contains the resources of all tenants. `propose` commits a command on behalf of this
+    node. `hypervisor` raises UNAVAILABLE until the hypervisor is available.
+    """
+
+    node: str
+    state: Callable[[], ClusterState]
+    watch: Watch
+    read_index: Callable[[], Awaitable[int]]
+    propose: Callable[[Body], Awaitable[Outcome]]
+    now_ms: Callable[[], int]
+    stores: Stores
+    images: ImageCopies
+    hypervisor: Callable[[], Checkpoints]
+
+
+class ScheduleAuthorizer(Protocol):
+    """Checks a schedule's actions against the policies for its author, and audits each denial."""
+
+    async def check_backup(self, schedule: ScheduleRecord, vm: VmRecord) -> None:
+        """Raise PERMISSION_DENIED unless the schedule may back up the VM."""
+        ...
+
+    async def deletable(
+        self, schedule: ScheduleRecord, vm: VmRecord, backups: Sequence[VmBackup]
+    ) -> tuple[list[VmBackup], BlixardError | None]:
+        """Return the backups that the schedule may delete, and a denial if any are protected.
+
+        :raises BlixardError: PERMISSION_DENIED if the schedule may delete no backup of the VM.
+        """
+        ...

@@ -1,0 +1,79 @@
+"""Authorizes the actions of a backup schedule as if the schedule's author had requested them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from blixard.model.audit import AuditEvent
+from blixard.model.errors import BlixardError, Code
+from blixard.model.record import VmRecord
+from blixard.model.schedule import ScheduleRecord
+from blixard.model.vm_backup import VmBackup
+from blixard.security.policy import Resource
+from blixard.security.principal import Principal
+from blixard.services.authz.actions import DELETE_BACKUPS, TAKE_BACKUP
+from blixard.services.authz.authorizer import Judge
+from blixard.services.base.node_context import Core
+from blixard.services.base.resources import of, of_backup
+
+
+class SchedulePolicies:
+    """Implements `blixard.reconcile.backup.ports.ScheduleAuthorizer`."""
+
+    def __init__(self, core: Core, judge: Judge) -> None:
+        self._core, self._judge = core, judge
+
+    async def check_backup(self, schedule: ScheduleRecord, vm: VmRecord) -> None:
+        """As ScheduleAuthorizer.check_backup."""
+        if denial := await self._denial(schedule, TAKE_BACKUP, of(vm)):
+            raise denial
+
+    async def deletable(
+        self, schedule: ScheduleRecord, vm: VmRecord, backups: Sequence[VmBackup]
+    ) -> tuple[list[VmBackup], BlixardError | None]:
+        """As ScheduleAuthorizer.deletable."""
+        if denial := await self._denial(schedule, DELETE_BACKUPS, of(vm)):
+            raise denial
+        # One backup that a policy protects by its recorded labels must not keep all the others.
+        denials = {
+            resource: denial
+            for resource in set(map(of_backup, backups))
+            if (denial := await self._denial(schedule, DELETE_BACKUPS, resource))
+        }
+        allowed = [backup for backup in backups if of_backup(backup) not in denials]
+        return allowed, next(iter(denials.values()), None)
+
+    async def _denial(
+        self, schedule: ScheduleRecord, method: str, vm: Resource
+    ) -> BlixardError | None:
+        """Return and audit an error if a policy forbids the schedule's author to use a method."""
+        core, author = self._core, author_of(schedule)
+        state = core.state
+        if self._judge.behind(state):
+            await self._judge.prepare(state)
+        if author is None or not (policy := self._judge.why_not(state, author, method, vm)):
+            return None
+        core.audit.denied(
+            AuditEvent(
+                at_ms=core.now_ms(),
+                principal=author.describe(),
+                method=method,
+                resource=f"vm/{vm.name}",
+                fields=(f"schedule={schedule.name}",),
+                code=Code.PERMISSION_DENIED.value,
+                node=core.node,
+                tenant=vm.tenant,
+            )
+        )
+        return BlixardError(
+            Code.PERMISSION_DENIED,
+            f"policy {policy} forbids {author.describe()}, who has set the schedule, "
+            f"{method.partition('/')[2]} on VM {vm.name}",
+        )
+
+
+def author_of(schedule: ScheduleRecord) -> Principal | None:
+    """Return the principal that last changed the schedule, or None if none is recorded."""
+    return msgspec.msgpack.decode(schedule.author, type=Principal) if schedule.author else None

@@ -1,0 +1,114 @@
+"""Defines the dependencies that the daemon passes to the handlers of each subject."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol
+
+from blixard.consensus.raft.membership import Membership
+from blixard.hypervisor.contract.backend import Backend
+from blixard.images.ports import ImageMover
+from blixard.images.remote.fetch import Fetcher
+from blixard.model.requests import TransportStatusReply
+from blixard.reconcile.host.start_without_quorum import LoneStarts
+from blixard.reconcile.images.replicas import ImageCopies
+from blixard.reconcile.migration.loop import MigrationLoop
+from blixard.reconcile.vm_locks import Hands
+from blixard.security.issuing import Issuer
+from blixard.security.node_identity import NodeIdentity
+from blixard.security.pki import NodeCredentials
+from blixard.services.base.image_health import ImageHealth
+
+
+class Moves(Protocol):
+    """Switches this node to another cluster. The node then rejects changes and restarts."""
+
+    async def enter(self, addresses: Sequence[str], token: str) -> NodeIdentity:
+        """Join the cluster at these addresses with an enrolment token; return the new identity."""
+        ...
+
+    async def leave(self) -> None:
+        """Leave the cluster and start a new single-node cluster."""
+        ...
+
+
+class Certificates(Protocol):
+    """The certificate of this node."""
+
+    @property
+    def held(self) -> NodeCredentials:
+        """The credentials that the node currently presents."""
+        ...
+
+    async def renew(self) -> NodeCredentials:
+        """Obtain a new certificate and start using it. :raises BlixardError: if renewal fails."""
+        ...
+
+
+class LookBack(Protocol):
+    """Checks that the host with a given certificate is reachable at an address."""
+
+    async def __call__(self, address: str, sha256: str) -> str:
+        """Return the reason why the host is unreachable, or '' if it is reachable."""
+        ...
+
+
+class PeerConnections(Protocol):
+    """This node's connections to the other nodes."""
+
+    def locate(self, member: int, address: str) -> None:
+        """Use this address for the node with the given number from now on."""
+        ...
+
+    def transports(self) -> TransportStatusReply:
+        """Return the status of the transports that this node uses to call other nodes."""
+        ...
+
+
+@dataclass(frozen=True, kw_only=True)
+class ClusterPorts:
+    """The dependencies of the handlers for membership, joining and certificates.
+
+    `membership` is None if the consensus engine does not manage membership. `incarnation` is the
+    cluster's incarnation according to this node's log.
+    """
+
+    membership: Membership | None
+    incarnation: int
+    issuer: Issuer
+    certificates: Certificates
+    peers: PeerConnections
+    moves: Moves
+    look_back: LookBack
+
+
+@dataclass(frozen=True, kw_only=True)
+class ImagePorts:
+    """The dependencies of the handlers that import images and manage image replicas.
+
+    `fetcher` downloads images from URLs, and `mover` fetches images from other nodes.
+    """
+
+    import_dirs: tuple[Path, ...]
+    fetcher: Fetcher
+    mover: ImageMover
+    copies: ImageCopies
+    health: ImageHealth
+
+
+@dataclass(frozen=True, kw_only=True)
+class GuestPorts:
+    """The dependencies of the handlers that act directly on this node's guests."""
+
+    hypervisor: Backend
+    migrations: MigrationLoop
+    starts_without_quorum: LoneStarts
+    vm_locks: Hands
+
+    async def power_off(self, uuid: str) -> None:
+        """Power a guest off after its worker's current step. Do nothing if there is no domain."""
+        async with self.vm_locks.on(uuid):
+            if await self.hypervisor.observe(uuid) is not None:
+                await self.hypervisor.destroy(uuid)

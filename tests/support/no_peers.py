@@ -1,0 +1,96 @@
+"""Stand-ins for the parts of a daemon that an in-process node without listeners lacks."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Mapping, Sequence
+from typing import NoReturn
+
+from blixard.daemon.images.sharing import DisabledMover
+from blixard.hypervisor.contract.tunnels import Tunnels
+from blixard.images.ports import FetchOrder, ImageMover
+from blixard.model.base import Value
+from blixard.model.errors import BlixardError, Code
+from blixard.model.transfer import Transfer
+from blixard.model.tunnel import TunnelOffer
+from blixard.reconcile.replication.ports import StandbyWays
+from blixard.services.base.node_context import Ask
+
+
+class NoPeers:
+    """PeerPorts that reach no node. A test can replace `answer` and `mover` while the node runs."""
+
+    def __init__(self) -> None:
+        self.address = "127.0.0.1:2"
+        self.answer: Ask = _unreachable
+        self.mover: ImageMover = DisabledMover()
+        self.image_mover: ImageMover = _ForwardingMover(self)
+        self.tunnels: Tunnels = _NoDataChannels()
+        self.standby_ways: StandbyWays = _NoDataChannels()
+
+    async def ask(self, node: str, request: Value) -> Value:
+        return await self.answer(node, request)
+
+    def strays(self) -> Mapping[int, str]:
+        return {}
+
+    def locate(self, member: int, address: str) -> None:
+        pass
+
+    def transports(self) -> NoReturn:
+        raise BlixardError(Code.UNSUPPORTED, "this node calls no others")
+
+
+class NoClusterSwitch:
+    """Moves for a node that no daemon would restart."""
+
+    async def enter(self, addresses: Sequence[str], token: str) -> NoReturn:
+        raise BlixardError(Code.UNSUPPORTED, "this node cannot join another cluster")
+
+    async def leave(self) -> None:
+        raise BlixardError(Code.UNSUPPORTED, "this node cannot leave its cluster")
+
+
+class NoCertificates:
+    """Certificates for a node without listeners."""
+
+    @property
+    def held(self) -> NoReturn:
+        raise BlixardError(Code.UNSUPPORTED, "this node has no certificate")
+
+    async def renew(self) -> NoReturn:
+        raise BlixardError(Code.UNSUPPORTED, "this node has no certificate")
+
+
+class _ForwardingMover:
+    def __init__(self, peers: NoPeers) -> None:
+        self._peers = peers
+
+    def fetch(self, order: FetchOrder) -> AsyncGenerator[Transfer, None]:
+        return self._peers.mover.fetch(order)
+
+    def transfers(self) -> tuple[Transfer, ...]:
+        return self._peers.mover.transfers()
+
+    async def cancel(self, sha256: str) -> None:
+        await self._peers.mover.cancel(sha256)
+
+
+class _NoDataChannels:
+    async def make_ready(self) -> None:
+        pass
+
+    async def admit(self, peer: str, operation: str, sockets: object) -> NoReturn:
+        raise BlixardError(Code.UNAVAILABLE, f"this node does not reach {peer} yet")
+
+    async def open(self, offer: TunnelOffer, sockets: object) -> NoReturn:
+        raise BlixardError(Code.UNAVAILABLE, f"this node does not reach {offer.node} yet")
+
+    def connect(self, holder: str, uuid: str, epoch: int) -> NoReturn:
+        raise BlixardError(Code.UNAVAILABLE, f"this node does not reach {holder} yet")
+
+    def serve(self, admit: object) -> None:
+        pass
+
+
+async def _unreachable(node: str, request: Value) -> Value:
+    raise BlixardError(Code.UNAVAILABLE, f"node {node} cannot be reached from here")
