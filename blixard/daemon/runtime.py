@@ -104,7 +104,7 @@ class NodeRuntime:
         copy_ports = CopyPorts(
             node=name,
             images=images,
-            mover=lambda: peers.image_mover,
+            mover=peers.image_mover,
             state=state,
             propose=node.propose,
             confirm=partial(whole_on, peers.ask),

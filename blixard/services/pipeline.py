@@ -41,7 +41,8 @@ from blixard.services.audit.service import record_denied, record_hidden, record_
 from blixard.services.authorization import Judging
 from blixard.services.authz.authorizer import Judge
 from blixard.services.base.call import Call
-from blixard.services.base.context import Core, Request, ScopedCore
+from blixard.services.base.context import Request
+from blixard.services.base.node_context import Core, ScopedCore
 from blixard.services.base.resources import THING, check_kept, named
 from blixard.services.handlers import handlers
 from blixard.services.images.orphan_sweep import Arrivals

@@ -19,7 +19,7 @@ from blixard.schema.methods import Effect, Kind, Where
 from blixard.services.audit.merge import gathered
 from blixard.services.backup.routing import following, opens_store_here, store_node
 from blixard.services.base.call import Call
-from blixard.services.base.context import Core
+from blixard.services.base.node_context import Core
 from blixard.services.fair_queue import Turns
 from blixard.services.guest.console_handoff import is_console, moving_on
 from blixard.services.pipeline import WITHOUT_MAJORITY, Pipeline

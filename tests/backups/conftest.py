@@ -21,7 +21,7 @@ FAR = 40 << 20
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("blixard.reconcile.vm.worker.RETRY_SECONDS", (0.01, 0.02))
-    monkeypatch.setattr("blixard.services.backup.create.AGAIN_SECONDS", 0)
+    monkeypatch.setattr("blixard.reconcile.backup.create.AGAIN_SECONDS", 0)
 
 
 @pytest.fixture

@@ -67,7 +67,7 @@ async def test_a_backup_follows_its_vm(root: Path, monkeypatch: pytest.MonkeyPat
         here, there = (Layout(root / name / "data").vm(uuid).disk for name in ("node1", "node2"))
         content.write(here, BLOCK, noise("before the move"))
         # Or a quick move leaves it time to end where it began.
-        monkeypatch.setattr("blixard.services.backup.create.GIVE_WAY_SECONDS", 0)
+        monkeypatch.setattr("blixard.reconcile.backup.create.GIVE_WAY_SECONDS", 0)
         stuck = Stuck(monkeypatch)
         taking = begin(client.backup_vm("web1", store="nas"))
         await stuck.reached.wait()

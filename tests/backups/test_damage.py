@@ -20,7 +20,7 @@ from blixard.hypervisor.fake import content
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.vm_backup import VmBackupStore
-from blixard.services.backup.scheduled_runs import _wholeness
+from blixard.reconcile.backup.scheduled_runs import _wholeness
 from tests.backups.conftest import IMAGE
 from tests.support.node import ROLES, InProcessNode
 from tests.support.vm_backups import (

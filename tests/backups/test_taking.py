@@ -148,7 +148,7 @@ async def test_a_store_that_hangs_holds_up_nobody(
 ) -> None:
     await back_up(node)
     content.write(disk(node), 0, noise("new"))
-    monkeypatch.setattr("blixard.services.backup.create.GIVE_WAY_SECONDS", 0)
+    monkeypatch.setattr("blixard.reconcile.backup.create.GIVE_WAY_SECONDS", 0)
     stuck = Stuck(monkeypatch)
     taking = begin(back_up(node))
     await stuck.reached.wait()

@@ -106,7 +106,9 @@ class Cluster:
 
     def backend(self, name: str) -> FakeBackend:
         """The hypervisor of a host."""
-        backend = self._daemons[name]._node._guests.backend
+        runtime = self._daemons[name].runtime
+        assert runtime is not None
+        backend = runtime.core.hypervisor()
         assert isinstance(backend, FakeBackend)
         return backend
 

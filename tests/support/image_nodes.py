@@ -124,7 +124,7 @@ class ImageNode:
         self.ports = CopyPorts(
             node=name,
             images=self.store,
-            mover=lambda: self.mover,
+            mover=self.mover,
             state=lambda: log.state,
             propose=lambda body: log.propose(body, name),
             confirm=self.mover.confirm,

@@ -103,7 +103,7 @@ class ImageLoop:
         known = contents(state)
         self._patience.follow(state, known)
         for sha256 in self._fetching.keys() - known.keys():  # Deleted during the transfer.
-            await self._ports.mover().cancel(sha256)
+            await self._ports.mover.cancel(sha256)
         stored = await self._ports.images.list()
         if any(image.sha256 not in known for image in stored):
             await self._sweep()

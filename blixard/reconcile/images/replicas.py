@@ -44,7 +44,7 @@ class CopyPorts:
 
     node: str
     images: ImageStore
-    mover: Callable[[], ImageMover]
+    mover: ImageMover
     state: Callable[[], ClusterState]
     propose: Callable[[Body], Awaitable[Outcome]]
     confirm: Callable[[str, tuple[str, ...]], Awaitable[tuple[str, ...]]]
@@ -205,7 +205,7 @@ class ImageCopies:
             confirmed=order.is_confirmed,
         )
         try:
-            async with aclosing(self._ports.mover().fetch(order)) as items:
+            async with aclosing(self._ports.mover.fetch(order)) as items:
                 async for transfer in items:
                     await told(transfer)
         except BlixardError as error:

@@ -20,7 +20,7 @@ from blixard.reconcile.outcomes import accepted
 from blixard.security.policy import Resource
 from blixard.services.base.call import Call
 from blixard.services.base.generated_values import drawn
-from blixard.services.base.node_context import Core, ScopedCore
+from blixard.services.base.node_context import Core
 from blixard.services.base.resources import home, labels_of, new_owner
 from blixard.state import feature_levels
 from blixard.state.access import quotas
@@ -30,8 +30,6 @@ from blixard.state.commands import COMMANDS
 from blixard.state.outcome import Refused
 from blixard.state.placement import capacity
 from blixard.state.results import recorded
-
-__all__ = ["UNKNOWN_MAX", "Core", "Decision", "Judging", "Request", "ScopedCore"]
 
 CONFLICTS_MAX = 16
 """Maximum number of attempts at a conflicting decision before the caller must retry."""
