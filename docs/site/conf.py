@@ -1,12 +1,19 @@
 """Sphinx settings for scripts/build-site."""
 
-project = html_title = html_short_title = "blixard.core"
+from __future__ import annotations
+
+project = html_title = "Blixard"
 project_copyright = "Blixard contributors"
-extensions = ["sphinx_antsibull_ext"]
-highlight_language = "YAML+Jinja"
-pygments_style = "ansible"
-html_theme = "sphinx_ansible_theme"
-html_copy_source = False
+extensions = ["myst_parser", "sphinx_antsibull_ext"]
+myst_heading_anchors = 4
+# Typographic quotes and dashes would change quoted options and messages.
+smartquotes = False
+highlight_language = "text"
 # Generated pages refer to Ansible's own manual, which an offline build cannot resolve.
 # scripts/check-collection checks the references within the collection.
 suppress_warnings = ["ref.envvar", "ref.ref"]
+
+html_theme = "furo"
+html_copy_source = False
+html_static_path = ["static"]
+html_css_files = ["site.css"]

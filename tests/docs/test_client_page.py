@@ -1,4 +1,4 @@
-"""The examples of docs/client.md run as they stand, against a cluster in memory."""
+"""The examples of docs/reference/python-client.md run as written, against a cluster in memory."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from blixard.model.image import Image
 from blixard.transport.http.server import HttpServer
 from tests.support.memory_cluster import BOOT_LOG, MemoryCluster
 
-PAGE = (Path(__file__).parents[2] / "docs" / "client.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/reference/python-client.md").read_text()
 EXAMPLES = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
 PRINTED = (
     "('10.0.2.15',)\nweb1 running\n",

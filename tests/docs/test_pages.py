@@ -1,9 +1,10 @@
-"""The pages agree with the code: links lead somewhere, and quoted messages are the code's."""
+"""The pages agree with the code: links and anchors resolve, and quoted messages exist."""
 
 from __future__ import annotations
 
 import ast
 import re
+from itertools import chain, count
 from pathlib import Path
 
 import pytest
@@ -12,9 +13,11 @@ from blixard.config.keys import KEYS
 from blixard.model.vm_fields import FIELDS
 
 ROOT = Path(__file__).parents[2]
-PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
-TROUBLE = (ROOT / "docs" / "troubleshooting.md").read_text()
-# What stands for a value in a quoted message, and messages of QEMU, libvirt, OpenSSL, the kernel.
+DOCS = ROOT / "docs"
+PAGES = sorted([*ROOT.glob("*.md"), *DOCS.rglob("*.md")])
+TROUBLE = (DOCS / "operations/troubleshooting.md").read_text()
+_CODE_BLOCK = re.compile(r"^ *```.*?^ *```$", re.MULTILINE | re.DOTALL)
+# Placeholders in a quoted message, and messages of QEMU, libvirt, OpenSSL, the kernel.
 _VALUE = re.compile(r"\.\.\.|\b[A-Z]+(?::[A-Z]+)*\b|\bunix:\S*|\bNAME\b")
 _FOREIGN = (
     "Permission denied",
@@ -25,11 +28,47 @@ _FOREIGN = (
 )
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda path: path.name)
-def test_links_lead_somewhere(page: Path) -> None:
-    for target in re.findall(r"\]\(([^)#\s]+)\)", page.read_text()):
-        if "://" not in target:
-            assert (page.parent / target).exists(), target
+def links(page: Path) -> list[tuple[Path, str]]:
+    """Return the file and the anchor of each relative link in a page."""
+    targets = re.findall(r"\]\(([^)\s]+)\)", _CODE_BLOCK.sub("", page.read_text()))
+    parts = [target.partition("#") for target in targets if "://" not in target]
+    return [((page.parent / path).resolve() if path else page, anchor) for path, _, anchor in parts]
+
+
+def anchors(text: str) -> set[str]:
+    """Return the anchors of a page's headings, as GitHub and MyST derive them."""
+    found: set[str] = set()
+    for heading in re.findall(r"^#+ (.+)$", _CODE_BLOCK.sub("", text), re.MULTILINE):
+        slug = re.sub(r"[^\w\- ]", "", heading.strip().lower()).replace(" ", "-")
+        candidates = chain([slug], (f"{slug}-{number}" for number in count(1)))
+        found.add(next(candidate for candidate in candidates if candidate not in found))
+    return found
+
+
+def test_anchors_come_from_headings_outside_code_blocks() -> None:
+    text = "# Lag (RPO)\n\n```sh\n# a comment\n```\n\n## The VM's `nat`\n\n### Lag (RPO)\n"
+    assert anchors(text) == {"lag-rpo", "the-vms-nat", "lag-rpo-1"}
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda path: str(path.relative_to(ROOT)))
+def test_links_and_anchors_resolve(page: Path) -> None:
+    broken = [
+        f"{file}#{anchor}"
+        for file, anchor in links(page)
+        if not file.exists() or (anchor and anchor not in anchors(file.read_text()))
+    ]
+    assert broken == []
+
+
+def test_every_page_is_in_an_index() -> None:
+    indexes = (DOCS / "README.md", DOCS / "development/decisions/README.md")
+    listed = {file for index in indexes for file, _ in links(index)}
+    assert set(DOCS.rglob("*.md")) - listed == {indexes[0]}
+
+
+def test_the_playbook_in_the_readme_is_the_one_that_the_tutorial_runs() -> None:
+    (playbook,) = re.findall(r"^```yaml\n.*?^```", (ROOT / "README.md").read_text(), re.M | re.S)
+    assert playbook in (DOCS / "getting-started/tutorial.md").read_text()
 
 
 def texts() -> str:
@@ -56,21 +95,27 @@ def test_messages_are_those_of_the_code() -> None:
 
 def test_settings_that_pages_name_exist() -> None:
     tables = {key.path[0] for key in KEYS.values()}
-    for page in ("troubleshooting.md", "failure-model.md"):
-        named = re.findall(r"`([a-z_]+(?:\.[a-z_]+)+)", (ROOT / "docs" / page).read_text())
+    for page in ("operations/troubleshooting.md", "concepts/failure-model.md"):
+        named = re.findall(r"`([a-z_]+(?:\.[a-z_]+)+)", (DOCS / page).read_text())
         for name in named:
             if name.split(".")[0] in tables and not name.endswith((".toml", ".md")):
                 assert name in KEYS, name
 
 
 def test_tests_that_pages_name_exist() -> None:
-    for name in re.findall(r"`(tests/[^`]+)`", (ROOT / "docs" / "failure-model.md").read_text()):
-        assert (ROOT / name).exists(), name
+    for page in PAGES:
+        for name in re.findall(r"(?<![\w/])tests/[\w/]+(?:\.py|\.toml)?", page.read_text()):
+            assert (ROOT / name).exists(), (page, name)
 
 
-def test_each_contract_suite_and_field_is_among_the_features() -> None:
-    page = (ROOT / "docs" / "features.md").read_text()
-    for suite in sorted((ROOT / "tests" / "vm").glob("test_*_contract.py")):
-        assert f"(../tests/hypervisor/{suite.name})" in page
+def test_each_contract_suite_is_listed() -> None:
+    listed = {file for file, _ in links(DOCS / "development/testing.md")}
+    suites = set((ROOT / "tests/hypervisor").glob("test_*_contract.py"))
+    assert suites
+    assert suites <= listed
+
+
+def test_each_vm_field_says_when_a_change_takes_effect() -> None:
+    section = (DOCS / "guides/vms.md").read_text().partition("### When a change")[2]
     for field in FIELDS:
-        assert f"`{field.name}`" in page.partition("## When a change")[2], field.name
+        assert f"`{field.name}`" in section.partition("\n#")[0], field.name

@@ -1,6 +1,6 @@
-"""Each sentence of docs/permissions.md has a test that fails where it is not true.
+"""Each sentence of docs/operations/access-control.md has a test that fails if it is not true.
 
-A new sentence goes into PROMISES, by words of it that no other one has, with its test.
+For a new sentence, add a phrase that occurs only in that sentence to PROMISES, with its test.
 """
 
 from __future__ import annotations
@@ -34,75 +34,78 @@ EXACTLY = "services/test_quotas.py::test_exactly_to_the_limit_and_not_one_more"
 DEFAULT_QUOTA = "services/test_quotas.py::test_tenants_without_a_quota_have_the_default_one"
 FILTERS = "services/test_audit_search.py::test_each_filter"
 DRAINS = "services/test_nodes.py::test_a_policy_binds_each_vm_that_a_drain_moves"
+TUTORIAL = "lab/test_tutorial.py::test_every_command_runs"
 TRIED = "services/test_audit_search.py::test_who_tried_to_change_or_see_what_is_anothers"
 
 PROMISES = {
-    "Every call, by whatever wire": TABLE,
+    "Every call, over any transport": TABLE,
+    "As an admin, set a [quota]": TUTORIAL,
+    "and sees only its own VMs": TUTORIAL,
+    "To withdraw the access": "cli/test_image_token_status.py::test_tokens_are_listed_and_revoked",
     "| `unix:NAME` |": TABLE,
     "| `token:NAME` |": TABLE,
     "| `certificate:NAME` |": CERTIFICATE,
     "| `node:NAME` |": "security/test_policy.py"
     "::test_some_rights_come_with_how_a_caller_was_authenticated",
-    "everything that concerns the cluster": ROLES,
+    "all operations in the cluster": ROLES,
     "| `operator` |": ROLES,
     "| `viewer` |": ROLES,
     "as a viewer, and read tokens' records": ROLES,
     "| `metrics` |": ROLES,
-    "no two good ones have the same": "daemon/test_tokens.py::test_a_name_is_one_tokens",
-    "takes with it what is under way": "services/test_sessions.py::test_it_is_revoked",
+    "each valid token has a unique name": "daemon/test_tokens.py::test_a_name_is_one_tokens",
+    "and streams are terminated": "services/test_sessions.py::test_it_is_revoked",
     "token list --all": "cli/test_image_token_status.py::test_tokens_are_listed_and_revoked",
-    "Once it ended 30 days ago": "state/test_ended_tokens.py"
-    "::test_api_tokens_go_a_while_after_they_ended",
-    "A certificate stands for a token": CERTIFICATE,
-    "It is listed and revoked with the tokens": CERTIFICATE,
+    "After 30 days": "state/test_ended_tokens.py::test_api_tokens_go_a_while_after_they_ended",
+    "A client certificate works like a token": CERTIFICATE,
+    "is listed and revoked with the tokens": CERTIFICATE,
     "Web pages cannot call": "daemon/test_caller_certificates.py"
     "::test_web_pages_cannot_use_the_certificate_of_a_browser",
     "belong to a *tenant*": "services/test_tenants.py::test_things_belong_to_who_makes_them",
-    "A tenant is there as soon": "services/test_quotas.py"
+    "A tenant exists as soon": "services/test_quotas.py"
     "::test_a_tenant_that_nobody_has_heard_of_is_warned_of",
-    "what it would be told if they were not there": "services/test_tenants.py"
+    "other resources are reported as not found": "services/test_tenants.py"
     "::test_what_is_anothers_is_answered_as_what_is_not_there",
-    "with several, a call names one": "services/test_tenants.py"
+    "the call must name one of them": "services/test_tenants.py"
     "::test_a_tenant_is_named_where_it_is_not_clear",
-    "Names are the whole cluster's": "services/test_tenants.py"
+    "Names are unique in the cluster": "services/test_tenants.py"
     "::test_a_name_that_others_have_is_taken_and_no_more",
-    "A volume goes to VMs of its own": "services/test_tenants.py"
+    "A volume can be attached only": "services/test_tenants.py"
     "::test_a_clone_stays_in_the_tenant_and_a_volume_with_its_vms",
     "Images of the tenant `shared`": SHARED,
-    "can declare them as they are": SHARED,
+    "can declare them without changes": SHARED,
     "`--image debian`, without a version": NEWEST,
-    "image is had with its version": NEWEST,
+    "image, give its version": NEWEST,
     "`--image debian:12`": NEWEST,
-    "has no part in what concerns the whole": TABLE,
-    "In a playbook it is": "collection:test_a_vm_is_moved_to_another_tenant_in_one_call",
-    "The guest notices nothing": GOES,
-    "The VM's volumes go with it": "services/test_handover.py"
+    "has no cluster-wide permissions": TABLE,
+    "In a playbook, use": "collection:test_a_vm_is_moved_to_another_tenant_in_one_call",
+    "The guest keeps running": GOES,
+    "volumes are transferred to the": "services/test_handover.py"
     "::test_an_image_that_others_need_stays_and_that_is_said",
     "has open in the guest": "services/test_sessions.py::test_its_vm_moves_to_another_tenant",
-    "room in the new one's quota": "services/test_handover.py"
+    "must fit the new tenant's quota": "services/test_handover.py"
     "::test_the_new_tenants_quota_counts_all_of_it",
-    "with another `tenant` than the VM has": "services/test_handover.py"
+    "fails if its `tenant` differs": "services/test_handover.py"
     "::test_a_name_that_two_teams_want_moves_nothing",
-    "make, list and revoke tokens": ITS_OWN,
+    "create, list and revoke tokens": ITS_OWN,
     "list tokens; read that part": ITS_LOG,
-    "Only a token without tenants delegates": "services/test_delegation.py"
+    "without a tenant restriction can delegate": "services/test_delegation.py"
     "::test_a_token_that_was_made_before_gains_nothing",
-    "What a delegated token makes has": FURTHER,
-    "It stays good when its maker": OUTLIVES,
+    "A token created by a delegated token": FURTHER,
+    "stays valid when its creator": OUTLIVES,
     "--method CreateToken` names it": OUTLIVES,
-    "A policy that binds the maker": OUTLIVES,
+    "A policy that names the creator": OUTLIVES,
     "`'*'` is the quota": DEFAULT_QUOTA,
-    "are never under it": DEFAULT_QUOTA,
-    "VMs that are off count too": EXACTLY,
+    "are exempt from it": DEFAULT_QUOTA,
+    "Stopped VMs count too": EXACTLY,
     "A running guest counts": "services/test_quotas.py::test_a_running_guest_counts_as_it_runs",
-    "What would go above a limit": EXACTLY,
+    "that would exceed a limit is": EXACTLY,
     "above a new limit keeps": "services/test_quotas.py"
     "::test_who_is_above_a_new_limit_keeps_what_it_has_and_may_shrink",
-    "that nobody has heard of": "services/test_quotas.py"
+    "previously unknown tenant": "services/test_quotas.py"
     "::test_a_tenant_that_nobody_has_heard_of_is_warned_of",
     "Roles and tenants are policies": "security/test_cedar.py"
     "::test_the_default_set_says_what_the_tables_say",
-    "Yours come beside them": "services/test_policies.py"
+    "You can add your own policies": "services/test_policies.py"
     "::test_a_policy_binds_once_it_is_set_and_until_it_is_deleted",
     "| `principal` |": "security/test_cedar.py"
     "::test_own_policies_permit_and_forbid_by_name_method_and_tenant",
@@ -110,36 +113,35 @@ PROMISES = {
     "::test_own_policies_permit_and_forbid_by_name_method_and_tenant",
     "| `resource` |": SPEAKS,
     "| `context` |": "security/test_cedar.py::test_the_time_is_the_hour_and_the_day_in_utc",
-    "may take its labels away": "services/test_policies.py"
+    "can remove its labels": "services/test_policies.py"
     "::test_a_label_protects_where_it_cannot_be_taken_away",
-    "**A call is judged by what it does**": OTHER_WAY,
+    "**Authorization checks a call's effects**": OTHER_WAY,
     "with `state: absent`": OTHER_WAY,
     "in check mode too": OTHER_WAY,
-    "A VM that starts as it is made": "permissions/test_actions.py"
-    "::test_both_names_of_a_rename_are_judged",
+    "Creating a running VM": "permissions/test_actions.py::test_both_names_of_a_rename_are_judged",
     "A policy on `ApplyVm` itself": "permissions/test_actions.py"
     "::test_a_call_that_names_what_declares_binds_as_ever",
-    "Who is forbidden `CreateVm`": OTHER_WAY,
+    "A caller that is forbidden `CreateVm`": OTHER_WAY,
     "A permit for one of these": "permissions/test_actions.py"
     "::test_a_permit_for_one_way_to_a_new_vm_is_enough",
     "To move a VM to another tenant": "services/test_handover.py::test_policies_bind_on_both_sides",
-    "takes the right to `MigrateVm`": "permissions/test_actions.py"
+    "requires `MigrateVm`": "permissions/test_actions.py"
     "::test_a_vm_moves_to_no_node_where_it_could_not_be_made",
-    "So the policy on `n3` above": "permissions/test_actions.py"
+    "The policy on `n3` above": "permissions/test_actions.py"
     "::test_a_vm_moves_to_no_node_where_it_could_not_be_made",
-    "may watch its moves": TABLE,
-    "Only admins say that a host is off": TABLE,
-    "is judged on both nodes like a move": "state/test_vm_recoveries.py"
+    "can watch its migrations": TABLE,
+    "can confirm that a host is fenced": TABLE,
+    "is authorized on both nodes": "state/test_vm_recoveries.py"
     "::test_the_audit_log_and_the_policies_hear_of_both_nodes",
-    "needs that right as well": "backups/test_fenced_restores.py"
+    "needs that permission too": "backups/test_fenced_restores.py"
     "::test_host_is_off_takes_an_admin_and_a_vm_to_replace",
     "Old disks are listed for": "state/test_vm_recoveries.py"
     "::test_an_old_disk_stays_until_its_node_has_removed_it",
-    "Emptying a node is judged VM by VM": DRAINS,
-    "are about is the one that they name": DRAINS,
-    "A clone takes the right": "services/test_policies.py"
+    "A drain is authorized as if": DRAINS,
+    "is the node named in the request": DRAINS,
+    "A clone also requires access": "services/test_policies.py"
     "::test_a_copy_is_judged_by_what_it_is_made_of",
-    "Who may not see an image": "permissions/test_actions.py"
+    "that cannot see an image": "permissions/test_actions.py"
     "::test_a_hash_does_not_give_what_a_policy_hides",
     "Backups are limited by": BACKUP_QUOTA,
     "with the full size of its disks": BACKUP_QUOTA,
@@ -164,47 +166,48 @@ PROMISES = {
     "also covers `DeleteOldDisk`": "permissions/test_naming.py"
     "::test_an_old_disk_is_authorized_on_its_vm",
     "a denied read of an existing resource": NAMING,
-    "that speaks of what there is not": "security/test_cedar.py"
+    "refers to an unknown action": "security/test_cedar.py"
     "::test_an_error_is_said_once_and_where_it_is",
-    "Where one can match nothing": "security/test_cedar.py::test_what_never_matches_is_told",
+    "that can never match": "security/test_cedar.py::test_what_never_matches_is_told",
     "on every node": "services/test_policies.py::test_a_policy_binds_on_every_node",
-    "A list is judged as a whole": "services/test_policies.py::test_a_list_is_judged_as_a_whole",
-    "No policy binds who comes": "services/test_policies.py"
+    "A list call is authorized as a whole": "services/test_policies.py"
+    "::test_a_list_is_judged_as_a_whole",
+    "Policies do not apply to callers": "services/test_policies.py"
     "::test_whoever_has_the_host_cannot_be_locked_out",
     "`limits.calls_per_second`": "security/test_rates.py::test_a_burst_then_the_rate",
     "Unix socket is not limited": NO_LIMIT,
-    "come back as told, for 30 seconds": "client/test_retry.py"
+    "retry after that delay, for at most 30 seconds": "client/test_retry.py"
     "::test_who_calls_too_often_comes_back_as_told_until_the_budget_is_spent",
-    "Each change is in it": "services/test_audit.py"
+    "The audit log records each change": "services/test_audit.py"
     "::test_each_change_is_recorded_with_who_and_what",
-    "Who wants to change or to see": TRIED,
-    "Looks that were denied": "security/audit/test_attempts.py"
+    "that tries to change or read": TRIED,
+    "logged once per resource": "security/audit/test_attempts.py"
     "::test_names_without_end_do_not_fill_the_disk",
     "a record with their number": "security/audit/test_attempts.py"
     "::test_the_first_is_written_and_the_rest_counted",
     "Who deleted `web1`?": "cli/test_governing.py::test_an_auditor_asks_who_did_what",
     "What did the contractor do?": FILTERS,
     "Who tried to change": TRIED,
-    "It takes the role auditor or admin": "services/test_audit.py"
+    "Reading the complete log requires": "services/test_audit.py"
     "::test_auditors_and_admins_alone_may_read_it",
-    "A delegated one finds": ITS_LOG,
+    "A delegated token sees": ITS_LOG,
     "Any node answers for all": "services/test_audit_search.py"
     "::test_a_node_that_does_not_answer_is_named",
     "each name that it has had": "services/test_audit_search.py"
     "::test_a_vm_is_followed_through_its_names",
     "Records say what was `created`": "services/test_audit_search.py"
     "::test_what_tokens_policies_and_quotas_changed_to",
-    "Records of before feature level 8": "services/test_audit_search.py"
+    "Records written before feature level 8": "services/test_audit_search.py"
     "::test_records_of_older_levels_stay_as_members_that_know_no_more_write_them",
-    "How the log shows": "services/test_audit.py::test_tampering_is_named_by_the_api",
+    "tamper detection is explained": "services/test_audit.py::test_tampering_is_named_by_the_api",
     "[decision 7]": "services/test_audit.py::test_tampering_is_named_by_the_api",
 }
 COLLECTION = "ansible_collections/blixard/core/tests/unit/plugins/module_utils/test_vm.py"
 
 
 def sentences() -> list[str]:
-    """Those of the page, and the rows of its tables; examples are tested as they stand."""
-    page = (ROOT / "docs/permissions.md").read_text()
+    """Return the page's sentences and table rows, without its code blocks."""
+    page = (ROOT / "docs/operations/access-control.md").read_text()
     found: list[str] = []
     for block in re.sub(r"^```.*?^```\n", "", page, flags=re.S | re.M).split("\n\n"):
         lines = [line for line in block.strip().splitlines() if not line.startswith("#")]

@@ -1,4 +1,4 @@
-"""The README's sections Install and Use run as written, in one shell, on fresh hosts."""
+"""Every command of the tutorial runs as written, in one shell, on fresh hosts."""
 
 from __future__ import annotations
 
@@ -16,10 +16,11 @@ import pytest
 from tests.support.daemon import ROOT
 from tests.support.lab import TIMEOUT_S, Lab
 
-pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(5400)]
 
 # A block of YAML is a file to save, under the name that ends the sentence before it.
 BLOCK = re.compile(r"(?:`(\S+)`:\n\n)?^```(\w+)\n(.*?)^```", re.MULTILINE | re.DOTALL)
+BOOT_ID = "/proc/sys/kernel/random/boot_id"
 # The test has no access to the Internet, so the download gives the project's own small guest.
 CURL = """\
 #!/bin/sh
@@ -31,24 +32,23 @@ cp {image} "$2"
 ENTER = """\
 mount --bind "$HOME/etc-hosts" /etc/hosts
 mount --bind "$HOME/etc-ssh-config" /etc/ssh/ssh_config
-exec bash -euxo pipefail "$HOME/readme.sh"
+exec bash -euxo pipefail "$HOME/tutorial.sh"
 """
 
 
-def readme_script() -> str:
-    """All code blocks of the two sections as one shell script."""
-    text = (ROOT / "README.md").read_text()
-    sections = text[text.index("## Install\n") : text.index("## Where to look\n")]
-    assert not re.search(r"^    ", BLOCK.sub("", sections), re.MULTILINE), "an indented block"
+def tutorial_script() -> str:
+    """Return all code blocks of the tutorial as one shell script."""
+    text = (ROOT / "docs/getting-started/tutorial.md").read_text()
+    assert not re.search(r"^    |```", BLOCK.sub("", text), re.MULTILINE), "a block is not run"
     return "".join(
         code if language == "sh" else f"cat >{name} <<'END'\n{code}END\n"
-        for name, language, code in BLOCK.findall(sections)
+        for name, language, code in BLOCK.findall(text)
     )
 
 
 @pytest.fixture
 def lab() -> Iterator[Lab]:
-    made = Lab("pytest-readme")
+    made = Lab("pytest-tutorial")
     made("down")
     try:
         made("up", "--bare", "--with-libvirt")
@@ -59,7 +59,7 @@ def lab() -> Iterator[Lab]:
 
 @pytest.fixture
 def home(lab: Lab) -> Iterator[Path]:
-    """The home directory of a user who has what the README lists as needed."""
+    """The home directory of a user who has the tutorial's prerequisites."""
     # A short path, because Ansible keeps the sockets of ssh here.
     with tempfile.TemporaryDirectory(prefix="blx") as directory:
         path = Path(directory)
@@ -91,8 +91,13 @@ def home(lab: Lab) -> Iterator[Path]:
         yield path
 
 
-def test_install_and_use(lab: Lab, home: Path) -> None:
-    (home / "readme.sh").write_text(readme_script())
+def boot_ids(lab: Lab) -> set[str]:
+    return {lab.on(host, f"cat {BOOT_ID}") for host in ("node1", "node2", "node3")}
+
+
+def test_every_command_runs(lab: Lab, home: Path) -> None:
+    first_boots = boot_ids(lab)
+    (home / "tutorial.sh").write_text(tutorial_script())
     # pip needs this machine's settings for its package index.
     index = re.compile(r"PIP_.*|SSL_CERT_.*|(https?|no)_proxy", re.IGNORECASE)
     environment = {
@@ -112,13 +117,27 @@ def test_install_and_use(lab: Lab, home: Path) -> None:
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
-        timeout=TIMEOUT_S,
+        timeout=2 * TIMEOUT_S,
         check=False,
     )
     print(done.stdout)
     assert done.returncode == 0, done.stdout[-4000:]
     assert re.findall(r"^localhost +: ok=2 +changed=(\d)", done.stdout, re.MULTILINE) == ["2", "0"]
-    vms = json.loads(lab.on("node1", "blixard vm list --output json"))
-    states = {vm["spec"]["name"]: vm["status"]["state"] for vm in vms}
-    assert states == {"web1": "stopped", "web2": "running"}
+
+    guest_boots = re.findall(r"^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$", done.stdout, re.M)
+    assert len(guest_boots) == 3
+    assert len(set(guest_boots)) == 1, "the guest kept running"
+    assert not first_boots & boot_ids(lab), "every host rebooted"
+
+    listed = json.loads(lab.on("node1", "blixard vm list --output json"))
+    vms = {vm["spec"]["name"]: vm for vm in listed}
+    states = {name: vm["status"]["state"] for name, vm in vms.items()}
+    assert states == {"web1": "running", "web1-restored": "stopped", "acme1": "running"}
+    assert vms["web1"]["spec"]["protect"]["copies"] == 1
+    assert "nightly" in lab.on("node1", "blixard vm backup schedule list")
+
+    assert "quota" in done.stdout.partition("blixard vm create acme2")[2].partition("+ echo")[0]
+    team_list = done.stdout.rpartition("blixard vm list")[2].partition("blixard quota list")[0]
+    assert "acme1" in team_list
+    assert "web1" not in team_list
     assert subprocess.check_output(status, cwd=ROOT) == before, "the checkout stays clean"
