@@ -23,6 +23,8 @@ GENERATED = {ROOT / "ansible_collections/blixard/core/README.md": Path("collecti
 LINK = re.compile(r"\]\((?!\w+://)([^)#\s]+)(#[^)\s]*)?\)")
 TABLE_LINK = re.compile(r"^\|.*?\[([^]]+)\]\(([^)#]+)\)", re.MULTILINE)
 DIAGRAM = re.compile(r"^```mermaid\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+LOCAL_CONTENTS = re.compile(r"^\.\. contents::\n(?: +:.*\n)*", re.MULTILINE)
+PLUGIN_ENTRY = re.compile(r"^ +((\w+)_(module|role|callback|connection|inventory|lookup))$", re.M)
 
 
 def site_path(file: Path) -> Path:
@@ -105,5 +107,17 @@ def stage(directory: Path) -> None:
         pending += linked
 
 
+def adapt_collection(directory: Path) -> None:
+    """Fit the pages that antsibull-docs has generated to the theme."""
+    for page in directory.glob("*.rst"):
+        # Furo has its own table of contents, and shows a second one as an error.
+        text = LOCAL_CONTENTS.sub("", page.read_text())
+        if page.name == "index.rst":
+            # A plugin's title includes its description, which is too long for the sidebar.
+            text = PLUGIN_ENTRY.sub(r"    \2 \3 <\1>", text)
+        page.write_text(text)
+
+
 if __name__ == "__main__":
     stage(Path(sys.argv[1]))
+    adapt_collection(Path(sys.argv[1], "collection"))

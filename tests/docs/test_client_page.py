@@ -17,7 +17,8 @@ from blixard.model.image import Image
 from blixard.transport.http.server import HttpServer
 from tests.support.memory_cluster import BOOT_LOG, MemoryCluster
 
-PAGE = (Path(__file__).parents[2] / "docs/reference/python-client.md").read_text()
+REFERENCE = Path(__file__).parents[2] / "docs/reference"
+PAGE = (REFERENCE / "python-client.md").read_text()
 EXAMPLES = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
 PRINTED = (
     "('10.0.2.15',)\nweb1 running\n",
@@ -52,10 +53,11 @@ async def test_the_examples_run(endpoint: str) -> None:
         assert (out.decode(), err.decode()) == (printed, "")
 
 
-def test_the_addresses_are_addresses() -> None:
-    table = PAGE[PAGE.index("| address |") : PAGE.index("The command and the collection")]
+def test_the_documented_endpoints_are_valid() -> None:
+    page = (REFERENCE / "cli-usage.md").read_text()
+    table = page[page.index("| endpoint |") : page.index("The Python client accepts")]
     found = re.findall(r"`([a-z+]+:[^`]*)`", table)
-    assert len(parse_all(found)) == len(found) == 9
+    assert len(parse_all(found)) == len(found) == 10
 
 
 def test_both_clients_have_the_same_methods() -> None:
