@@ -16,6 +16,7 @@ from tests.foreign.conftest import Run
 from tests.support.daemon import ROOT, DaemonProcess
 
 METRICS = (ROOT / "docs" / "metrics.md").read_text()
+MONITORING = (ROOT / "docs/operations/monitoring.md").read_text()
 ALERTS = ROOT / "docs" / "examples" / "alerts.yml"
 CASES = Path(__file__).with_name("alerts_test.yml")
 
@@ -29,7 +30,7 @@ def command(page: str, beginning: str, node: DaemonProcess) -> str:
 
 def test_every_alert_is_listed_and_tried_and_names_metrics_that_exist() -> None:
     for rule in yaml.safe_load(ALERTS.read_text())["groups"][0]["rules"]:
-        assert f"| `{rule['alert']}` |" in METRICS
+        assert f"| `{rule['alert']}` |" in MONITORING
         assert f"alertname: {rule['alert']}\n" in CASES.read_text()
         for name in re.findall(r"blixard_\w+", rule["expr"]):
             assert f"| `{name}` |" in METRICS
@@ -53,7 +54,7 @@ def test_promtool(run: Run, node: DaemonProcess, tmp_path: Path) -> None:
     for file in (ALERTS, CASES, node.ca_file):
         shutil.copy(file, tmp_path)
     (tmp_path / "blixard.token").touch()
-    (tmp_path / "prometheus.yml").write_text(re.findall(r"```yaml\n(.*?)```", METRICS, re.S)[0])
+    (tmp_path / "prometheus.yml").write_text(re.findall(r"```yaml\n(.*?)```", MONITORING, re.S)[0])
     rules = ALERTS.read_text().count("- alert:")
     assert f"{rules} rules found" in run("promtool check config prometheus.yml")
     assert "SUCCESS" in run(f"promtool test rules {CASES.name}")
@@ -61,7 +62,7 @@ def test_promtool(run: Run, node: DaemonProcess, tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_grpcurl(run: Run, node: DaemonProcess, signed_in: dict[str, str], tmp_path: Path) -> None:
-    assert "rpc CreateVm (" in run(command("http-api.md", "grpcurl", node))
+    assert "rpc CreateVm (" in run(command("reference/api.md", "grpcurl", node))
     grpcurl = f'grpcurl -cacert {node.ca_file} -H "authorization: Bearer $BLIXARD_TOKEN"'
 
     def ask(flags: str, words: str, code: int = 0) -> str:
@@ -92,7 +93,7 @@ def test_grpcurl(run: Run, node: DaemonProcess, signed_in: dict[str, str], tmp_p
 @pytest.mark.long
 def test_curl_uploads(run: Run, node: DaemonProcess) -> None:
     run("qemu-img create -q -f qcow2 disk.qcow2 1G")
-    right = command("http-api.md", "UploadVmImage", node).replace("curl", "curl -sS")
+    right = command("reference/api.md", "UploadVmImage", node).replace("curl", "curl -sS")
     sending = "-X POST -T disk.qcow2 -H 'Content-Type: application/octet-stream'"
     for wrong in ("-F file=@disk.qcow2", "-d @disk.qcow2"):
         assert json.loads(run(right.replace(sending, wrong)))["error"]["field"] == "Content-Type"

@@ -100,3 +100,5 @@ def test_the_site_links_every_guide_and_module(tmp_path: Path) -> None:
     modules = [f"{file.stem}_module" for file in COLLECTION.glob("plugins/modules/*.py")]
     for page in (*GUIDES, *modules):
         assert f"{page}.html" in index
+    for built in tmp_path.rglob("*.html"):
+        assert "galaxy.ansible.com" not in built.read_text(), built
