@@ -273,13 +273,18 @@ class FakeHost(Host):
 
 
 class LibvirtHost(Host):
+    libvirt_directory = Path("/var/lib/libvirt")
     uri = LIBVIRT_URI
 
     def make_backend(self) -> Backend:
         from blixard.hypervisor.libvirt.backend import LibvirtBackend
 
         return LibvirtBackend(
-            Accelerator.TCG, owner=self.owner, uri=self.uri, networks=self.networks
+            Accelerator.TCG,
+            owner=self.owner,
+            uri=self.uri,
+            networks=self.networks,
+            directory=self.libvirt_directory,
         )
 
     async def live_disks(self, domain: Domain) -> list[str]:

@@ -12,7 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from blixard.hypervisor.contract.backend import Backend, Domain
+from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.contract.migration import Berth, Pace, Sent, Sockets
 from blixard.hypervisor.host.migration_sockets import PREFIX, sockets_of
 from blixard.hypervisor.libvirt.connection.daemon_socket import socket_of
@@ -99,18 +99,12 @@ class PrivateHost(LibvirtHost):
     def __init__(self, namespaces: Namespaces, name: str) -> None:
         self.namespaces = namespaces
         self.uri = namespaces.uri
+        self.libvirt_directory = namespaces.root / "lib"
         self.saves = namespaces.root / "lib/qemu/save"
         self.tpm_states = namespaces.root / "lib/swtpm"
         root = namespaces.root / name
         root.mkdir()
         super().__init__(root)
-
-    def make_backend(self) -> Backend:
-        backend = super().make_backend()
-        backend.saves = self.saves  # type: ignore[attr-defined]
-        backend.tpm_states = self.tpm_states  # type: ignore[attr-defined]
-        backend.jobs.directory = self.namespaces.root / "lib"  # type: ignore[attr-defined]
-        return backend
 
     async def answers(self) -> bool:
         """Whether the backend has its libvirtd again."""

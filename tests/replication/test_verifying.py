@@ -35,6 +35,9 @@ def block(number: int, count: int = 1, *, zero: bool = False) -> Extent:
 class Files(CheckpointCalls):
     """The disk calls of the libvirt backend. Without a domain they need no libvirtd."""
 
+    def __init__(self) -> None:
+        """Need no read sessions, because no domain has these files."""
+
     def write_disk(self, path: str, size_bytes: int, *, base: Any = None) -> Any:
         return qemu_nbd.written(Path(path), size_bytes, base)
 

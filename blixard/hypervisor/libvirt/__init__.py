@@ -1,9 +1,19 @@
 """Implements the hypervisor backend with libvirt and QEMU.
 
-Start with `blixard.hypervisor.libvirt.backend`. Its asynchronous methods serialize the calls for
-each domain and run the blocking libvirt functions of the other modules in threads. Calls that never
-wait for a guest share `blixard.hypervisor.libvirt.connection.main`. Calls that can wait each get a
-dedicated connection from `blixard.hypervisor.libvirt.connection.dedicated`.
+Start with `blixard.hypervisor.libvirt.backend`, which builds the backend from these parts and shows
+which part implements each method:
+
+- `client` holds the connections to libvirtd and one lock per domain. Calls that never wait for a
+  guest share `connection.main`. Calls that can wait each get a connection from
+  `connection.dedicated`.
+- `monitor` observes the domains and produces the change events.
+- The `*_calls` modules, `snapshots.calls`, `checkpoints.calls`, `migration.outgoing` and
+  `migration.incoming` validate their arguments, take the domain's lock, and run the blocking
+  libvirt functions of the other modules in threads.
+
+For example, `start` is `PowerCalls.start`. It takes the lock, ends any backup that is reading the
+stopped domain's disks, and runs `domain.lifecycle.start` on a dedicated connection. libvirt then
+reports the start, and `DomainMonitor` yields an event.
 
 Blixard identifies its domains by a metadata element called the mark
 (`blixard.hypervisor.libvirt.xml.metadata`). A domain is *managed* if its mark names this backend's

@@ -9,26 +9,25 @@ from pathlib import Path
 from blixard.hypervisor.disks import bitmap_files, volume_files
 from blixard.hypervisor.disks.overlay import grow_overlay
 from blixard.hypervisor.host.check import check_path, check_size, check_uuid
-from blixard.hypervisor.host.keyed_queue import SerialWork, uninterrupted
+from blixard.hypervisor.host.keyed_queue import uninterrupted
 from blixard.hypervisor.libvirt.checkpoints import saved_memory
 from blixard.hypervisor.libvirt.checkpoints.sessions import Readings
-from blixard.hypervisor.libvirt.connection.dedicated import Apart
+from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
 from blixard.model.errors import BlixardError, Code
 
 
 class DiskCalls:
-    """A mixin of LibvirtBackend, which sets the attributes."""
+    """Grows root disks, and creates, grows and removes volumes."""
 
-    _guests: Apart
-    _serial: SerialWork
-    _readings: Readings
-    _owner: str
+    def __init__(self, client: LibvirtClient, readings: Readings) -> None:
+        self._client = client
+        self._readings = readings
 
     async def grow_disk(self, uuid: str, size_bytes: int) -> None:
         check_uuid(uuid)
         check_size("size_bytes", size_bytes)
-        await self._serial.run(uuid, self._grow_disk(uuid, size_bytes))
+        await self._client.serial.run(uuid, self._grow_disk(uuid, size_bytes))
 
     async def create_volume(self, path: str, size_bytes: int) -> None:
         check_size("size_bytes", size_bytes)
@@ -42,7 +41,9 @@ class DiskCalls:
         check_size("size_bytes", size_bytes)
         file = Path(check_path("path", path))
         if uuid:
-            await self._serial.run(check_uuid(uuid), self._grow_volume(file, size_bytes, uuid))
+            await self._client.serial.run(
+                check_uuid(uuid), self._grow_volume(file, size_bytes, uuid)
+            )
         else:
             await uninterrupted(self._grow_volume(file, size_bytes, uuid))
 
@@ -51,14 +52,18 @@ class DiskCalls:
         await asyncio.to_thread(volume_files.remove_volume, Path(check_path("path", path)))
 
     async def _grow_disk(self, uuid: str, size_bytes: int) -> None:
-        grow = partial(domains.grow_disk, uuid=uuid, owner=self._owner, size_bytes=size_bytes)
+        grow = partial(
+            domains.grow_disk, uuid=uuid, owner=self._client.owner, size_bytes=size_bytes
+        )
         operation = f"grow the disk of domain {uuid}"
-        short = partial(domains.is_shorter, uuid=uuid, owner=self._owner, size_bytes=size_bytes)
-        if not await self._guests.call(operation, short):
+        short = partial(
+            domains.is_shorter, uuid=uuid, owner=self._client.owner, size_bytes=size_bytes
+        )
+        if not await self._client.guests.call(operation, short):
             return
         await self._readings.before_change(uuid, "a disk grows")
-        await saved_memory.erase(self._guests, uuid, self._owner)
-        if path := await self._guests.call(operation, grow):
+        await saved_memory.erase(self._client.guests, uuid, self._client.owner)
+        if path := await self._client.guests.call(operation, grow):
             await grow_overlay(Path(path), size_bytes)
 
     async def _grow_volume(self, path: Path, size_bytes: int, uuid: str) -> None:
@@ -67,18 +72,18 @@ class DiskCalls:
         if uuid:
             try:
                 await self._readings.before_change(uuid, "a disk grows")
-                await saved_memory.erase(self._guests, uuid, self._owner, str(path))
+                await saved_memory.erase(self._client.guests, uuid, self._client.owner, str(path))
             except BlixardError as error:
                 if error.code is not Code.NOT_FOUND:
                     raise
             grow = partial(
                 domains.grow_volume,
                 uuid=uuid,
-                owner=self._owner,
+                owner=self._client.owner,
                 path=str(path),
                 size_bytes=size_bytes,
             )
-            if await self._guests.call(f"grow the volume {path}", grow):
+            if await self._client.guests.call(f"grow the volume {path}", grow):
                 return
         await self._readings.before_writing(str(path))
         await bitmap_files.drop(path, bitmap_files.broken)

@@ -285,11 +285,12 @@ async def test_losing_libvirtd_is_followed_by_a_resync(host: LibvirtHost, tmp_pa
 async def test_a_define_whose_answer_is_lost_is_finished_by_repeating_it(
     host: LibvirtHost, tmp_path: Path
 ):
-    from blixard.hypervisor.libvirt import backend as module
+    from blixard.hypervisor.libvirt import domain_calls as module
+    from blixard.hypervisor.libvirt.backend import LibvirtBackend
 
     proxy = Proxy(tmp_path / "sock")
     await proxy.start()
-    backend = module.LibvirtBackend(
+    backend = LibvirtBackend(
         Accelerator.TCG, owner=host.owner, uri=proxy.uri, call_timeout_seconds=2
     )
     await backend.open()

@@ -17,9 +17,10 @@ from blixard.hypervisor.libvirt.checkpoints.sessions import Readings
 
 
 class CheckpointCalls:
-    """A mixin of LibvirtBackend, which sets the attributes."""
+    """Takes checkpoints of domains, and reads, writes and checks disk files."""
 
-    _readings: Readings
+    def __init__(self, readings: Readings) -> None:
+        self._readings = readings
 
     def checkpoint(
         self, uuid: str, *, chain: str, since: str = "", quiesce: bool = True

@@ -27,10 +27,10 @@ class Jobs:
     """
 
     def __init__(
-        self, connection: Connection, guests: Apart, serial: SerialWork, owner: str
+        self, connection: Connection, guests: Apart, serial: SerialWork, owner: str, directory: Path
     ) -> None:
         self.turns = Turns()
-        self.directory = Path("/var/lib/libvirt")
+        self.directory = directory
         self._connection = connection
         self._guests = guests
         self._serial = serial

@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 
 from blixard.hypervisor.contract.agent import GuestCommand, GuestExit, GuestFile, GuestOutput
+from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.host.keyed_queue import uninterrupted
 from blixard.hypervisor.libvirt.guest.agent import LibvirtLink, Turns
 from blixard.hypervisor.qga import clock, copying, directories
@@ -34,7 +35,7 @@ class LibvirtAgents:
     ) -> AsyncGenerator[GuestOutput | GuestExit, None]:
         """Run a command."""
         async with (
-            self._turns.link(uuid),
+            self._turns.link(check_uuid(uuid)),
             self._link(uuid) as link,
             aclosing(run_command(link, command, _token())) as outputs,
         ):
@@ -43,13 +44,13 @@ class LibvirtAgents:
 
     async def write(self, uuid: str, path: str, mode: int, body: AsyncIterator[bytes]) -> GuestFile:
         """Write a file in a guest."""
-        async with self._turns.link(uuid), self._link(uuid) as link:
+        async with self._turns.link(check_uuid(uuid)), self._link(uuid) as link:
             return await copying.write(link, path, mode, body, _token())
 
     async def read(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
         """Read a file from a guest."""
         async with (
-            self._turns.link(uuid),
+            self._turns.link(check_uuid(uuid)),
             self._link(uuid) as link,
             aclosing(copying.read(link, path)) as parts,
         ):
@@ -58,13 +59,13 @@ class LibvirtAgents:
 
     async def write_directory(self, uuid: str, path: str, body: AsyncIterator[bytes]) -> GuestFile:
         """Unpack an archive in a guest."""
-        async with self._turns.link(uuid), self._link(uuid) as link:
+        async with self._turns.link(check_uuid(uuid)), self._link(uuid) as link:
             return await directories.write(link, path, body, _token())
 
     async def read_directory(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
         """Read a guest's directory as an archive."""
         async with (
-            self._turns.link(uuid),
+            self._turns.link(check_uuid(uuid)),
             self._link(uuid) as link,
             aclosing(directories.read(link, path, _token())) as parts,
         ):

@@ -6,31 +6,32 @@ from functools import partial
 
 from blixard.hypervisor.contract.snapshots import SeenSnapshot, check_order, check_snapshot
 from blixard.hypervisor.host.check import check_uuid
-from blixard.hypervisor.host.keyed_queue import SerialWork
 from blixard.hypervisor.libvirt.checkpoints.jobs import Jobs
 from blixard.hypervisor.libvirt.checkpoints.sessions import Readings
-from blixard.hypervisor.libvirt.connection.dedicated import Apart
-from blixard.hypervisor.libvirt.connection.main import Connection
+from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain.lifecycle import Function
 from blixard.hypervisor.libvirt.snapshots import operations as snapshots
 from blixard.hypervisor.networks.table import NetworkTable
 
 
 class SnapshotCalls:
-    """A mixin of LibvirtBackend, which sets the attributes."""
+    """Lists, takes, deletes and reverts to snapshots."""
 
-    _connection: Connection
-    _guests: Apart
-    _memories: Apart
-    _serial: SerialWork
-    _readings: Readings
-    jobs: Jobs
-    _owner: str
-    _networks: NetworkTable
+    def __init__(
+        self, client: LibvirtClient, jobs: Jobs, readings: Readings, networks: NetworkTable
+    ) -> None:
+        self._client = client
+        self._jobs = jobs
+        self._readings = readings
+        self._networks = networks
 
     async def snapshots(self, uuid: str) -> tuple[SeenSnapshot, ...]:
-        list_snapshots = partial(snapshots.snapshots, uuid=check_uuid(uuid), owner=self._owner)
-        return await self._connection.call(f"list the snapshots of domain {uuid}", list_snapshots)
+        list_snapshots = partial(
+            snapshots.snapshots, uuid=check_uuid(uuid), owner=self._client.owner
+        )
+        return await self._client.connection.call(
+            f"list the snapshots of domain {uuid}", list_snapshots
+        )
 
     async def snapshot_create(self, uuid: str, name: str, description: str) -> None:
         act = partial(snapshots.create, name=check_snapshot(name), description=description)
@@ -41,12 +42,10 @@ class SnapshotCalls:
         await self._long(f"delete snapshot {name!r} of domain {uuid}", uuid, act)
 
     async def revert_note(self, uuid: str, order: int) -> None:
-        check_uuid(uuid)
-        note = partial(
-            snapshots.note_revert, uuid=uuid, owner=self._owner, order=check_order(order)
+        note = partial(snapshots.note_revert, order=check_order(order))
+        await self._client.call_serialized(
+            self._client.guests, f"note a revert of domain {uuid}", uuid, note
         )
-        call = self._guests.call(f"note a revert of domain {uuid}", note)
-        await self._serial.run(uuid, call)
 
     async def snapshot_revert(self, uuid: str, name: str, *, run: bool | None = None) -> None:
         named = check_snapshot(name)
@@ -56,14 +55,16 @@ class SnapshotCalls:
     async def _long(
         self, operation: str, uuid: str, function: Function, *, back_to: str = ""
     ) -> None:
-        act = partial(function, uuid=check_uuid(uuid), owner=self._owner)
+        act = partial(function, uuid=check_uuid(uuid), owner=self._client.owner)
 
         async def in_its_turn() -> None:
             if back_to:
                 await self._readings.before_revert(uuid, back_to)
             else:
-                await self.jobs.make_way(uuid, "a snapshot is taken or deleted")
-            await self._memories.call(operation, act, timeout_seconds=snapshots.TIMEOUT_SECONDS)
+                await self._jobs.make_way(uuid, "a snapshot is taken or deleted")
+            await self._client.memories.call(
+                operation, act, timeout_seconds=snapshots.TIMEOUT_SECONDS
+            )
 
         # A stopping daemon does not wait: libvirtd finishes, and the next daemon sees the result.
-        await self._serial.run(uuid, in_its_turn(), cut=True)
+        await self._client.serial.run(uuid, in_its_turn(), cut=True)

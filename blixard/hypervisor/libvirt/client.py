@@ -1,0 +1,81 @@
+"""Holds the connections to one libvirtd, and the locks that serialize each domain's calls."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+
+from blixard.hypervisor.host.check import check_owner, check_uuid
+from blixard.hypervisor.host.keyed_queue import SerialWork
+from blixard.hypervisor.libvirt.connection.dedicated import Apart
+from blixard.hypervisor.libvirt.connection.main import Connection
+from blixard.hypervisor.libvirt.domain.lifecycle import Function
+
+GUEST_CALLS = 8
+"""Maximum concurrent calls that may wait for QEMU. A hung QEMU holds its call until killed."""
+
+END_CALLS = 6
+"""Maximum concurrent forced stops, in a separate pool that hung guests cannot exhaust.
+
+Each takes a second or two, nearly all of it waiting for QEMU to exit.
+"""
+
+MEMORY_CALLS = 4
+"""Maximum concurrent calls that save or restore guest memory, which takes minutes."""
+
+
+class LibvirtClient:
+    """Gives the parts of the backend access to libvirtd.
+
+    `connection` serves the calls that never wait for a guest. The pools `guests`, `ends` and
+    `memories` serve the calls that can wait. `serial` has one lock per domain UUID. `saves` and
+    `tpm_states` are libvirt's directories for managed save files and for TPM states.
+
+    :param directory: libvirtd's ``/var/lib/libvirt``, as this process sees it.
+    """
+
+    def __init__(
+        self,
+        connection: Connection,
+        *,
+        uri: str,
+        owner: str,
+        timeout_seconds: float,
+        directory: Path,
+    ) -> None:
+        self.connection = connection
+        self.uri = uri
+        self.owner = check_owner(owner)
+        self.timeout_seconds = timeout_seconds
+        self.saves = directory / "qemu/save"
+        self.tpm_states = directory / "swtpm"
+        self.serial = SerialWork()
+        pool = partial(Apart, uri, timeout_seconds=timeout_seconds)
+        self.guests = pool("libvirt-guest", GUEST_CALLS)
+        self.ends = pool("libvirt-end", END_CALLS)
+        self.memories = pool("libvirt-memory", MEMORY_CALLS)
+
+    async def open(self) -> None:
+        """Connect to libvirtd. Raises UNAVAILABLE on failure."""
+        await self.connection.open()
+        for pool in (self.guests, self.ends, self.memories):
+            pool.open()
+
+    async def close(self) -> None:
+        """Disconnect, without waiting for running calls."""
+        for pool in (self.guests, self.ends, self.memories):
+            pool.close()
+        await self.connection.close()
+
+    async def call_serialized(
+        self,
+        pool: Apart,
+        operation: str,
+        uuid: str,
+        function: Function,
+        *,
+        seconds: float | None = None,
+    ) -> None:
+        """Run `function` for a domain in `pool`, while holding the domain's lock."""
+        call = partial(function, uuid=check_uuid(uuid), owner=self.owner)
+        await self.serial.run(uuid, pool.call(operation, call, timeout_seconds=seconds))

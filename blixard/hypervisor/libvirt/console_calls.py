@@ -1,0 +1,45 @@
+"""Opens the serial console and the display of a guest."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from blixard.hypervisor.contract.backend import (
+    ConsoleStream,
+)
+from blixard.hypervisor.contract.display import DisplayStream
+from blixard.hypervisor.host.check import (
+    check_uuid,
+)
+from blixard.hypervisor.libvirt.client import LibvirtClient
+from blixard.hypervisor.libvirt.guest.console import LibvirtConsole
+from blixard.hypervisor.libvirt.guest.display import Handover, LibvirtDisplay, hand_display
+
+
+class ConsoleCalls:
+    """Opens streams to a guest's serial console and display."""
+
+    def __init__(self, client: LibvirtClient) -> None:
+        self._client = client
+
+    async def console(self, uuid: str, *, force: bool = False) -> ConsoleStream:
+        check_uuid(uuid)
+        console = LibvirtConsole(
+            self._client.uri, uuid, timeout_seconds=self._client.timeout_seconds
+        )
+        try:
+            await console.open(self._client.owner, force=force)
+        except BaseException:
+            await console.close()
+            raise
+        return console
+
+    async def display(self, uuid: str) -> DisplayStream:
+        check_uuid(uuid)
+        handover = Handover()
+        hand = partial(hand_display, uuid=uuid, owner=self._client.owner, handover=handover)
+        try:
+            await self._client.guests.call(f"open the display of domain {uuid}", hand)
+            return await LibvirtDisplay.over(handover.take())
+        finally:
+            handover.give_up()

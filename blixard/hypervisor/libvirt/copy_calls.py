@@ -1,0 +1,69 @@
+"""Implements the libvirt backend's calls that copy or export a domain's disks."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from pathlib import Path
+
+from blixard.hypervisor.contract.backend import (
+    Domain,
+    Proceed,
+)
+from blixard.hypervisor.contract.clone_source import Original
+from blixard.hypervisor.disks import bitmap_files
+from blixard.hypervisor.disks.clone import check_original
+from blixard.hypervisor.disks.copy import copy_root_disk
+from blixard.hypervisor.disks.flatten import flatten
+from blixard.hypervisor.disks.overlay import inspect_overlay, read_header
+from blixard.hypervisor.host.check import (
+    check_domain,
+    check_uuid,
+)
+from blixard.hypervisor.libvirt.checkpoints.clones import Clones
+from blixard.hypervisor.libvirt.client import LibvirtClient
+from blixard.hypervisor.libvirt.domain import names
+from blixard.hypervisor.networks.table import NetworkTable
+from blixard.model.errors import BlixardError, Code
+from blixard.model.image import ImageFormat
+
+
+class CopyCalls:
+    """Copies disks to a new domain or to an image file."""
+
+    def __init__(self, client: LibvirtClient, clones: Clones, networks: NetworkTable) -> None:
+        self._client = client
+        self._clones = clones
+        self._networks = networks
+
+    async def copy_disk(self, domain: Domain, source: str, proceed: Proceed) -> bool:
+        check_domain(domain, self._networks.names)
+        check_uuid(source)
+        return await self._client.serial.run(source, self._copy_disk(domain, source, proceed))
+
+    async def clone_disks(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
+        check_domain(domain, self._networks.names)
+        check_original(original)
+        return await self._clones.clone(domain, original, proceed)
+
+    async def export_disk(self, uuid: str, fd: int, proceed: Proceed) -> ImageFormat | None:
+        check_uuid(uuid)
+        complete = await self._client.serial.run(uuid, self._export_disk(uuid, fd, proceed))
+        return ImageFormat.QCOW2 if complete else None
+
+    async def _copy_disk(self, domain: Domain, source: str, proceed: Proceed) -> bool:
+        path = await self._root_disk(source)
+        if complete := await copy_root_disk(path, domain, inspect=inspect_overlay, proceed=proceed):
+            await bitmap_files.drop(Path(domain.overlay.path), bitmap_files.ours)
+        return complete
+
+    async def _export_disk(self, uuid: str, fd: int, proceed: Proceed) -> bool:
+        path = await self._root_disk(uuid)
+        header = await asyncio.to_thread(read_header, path)
+        if header is None:
+            raise BlixardError(Code.FAILED_PRECONDITION, f"the disk to export, {path}, is missing")
+        return await flatten(path, header.size_bytes, fd, proceed=proceed, own=True)
+
+    async def _root_disk(self, uuid: str) -> Path:
+        find = partial(names.disk_to_copy, uuid=uuid, owner=self._client.owner)
+        return Path(await self._client.connection.call(f"look at the disk of domain {uuid}", find))

@@ -1,0 +1,143 @@
+"""Implements the libvirt backend's calls that define, change and remove domains."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from blixard.hypervisor.contract.backend import (
+    Accelerator,
+    Domain,
+)
+from blixard.hypervisor.disks.overlay import ensure_overlay
+from blixard.hypervisor.host.check import (
+    check_directory,
+    check_domain,
+    check_name,
+    check_uuid,
+)
+from blixard.hypervisor.host.domain_dir import prepared_storage, remove_storage
+from blixard.hypervisor.host.files import supports_direct_io
+from blixard.hypervisor.libvirt.checkpoints.jobs import Jobs
+from blixard.hypervisor.libvirt.checkpoints.sessions import Readings
+from blixard.hypervisor.libvirt.client import LibvirtClient
+from blixard.hypervisor.libvirt.domain import lifecycle as domains
+from blixard.hypervisor.libvirt.domain import lookup, names, tpm_state
+from blixard.hypervisor.libvirt.domain.hotplug import update
+from blixard.hypervisor.libvirt.migration.listeners import MigrationListeners
+from blixard.hypervisor.libvirt.monitor import DomainMonitor
+from blixard.hypervisor.libvirt.xml.domain import Cache, domain_xml
+from blixard.hypervisor.networks.table import NetworkTable
+
+
+class DomainCalls:
+    """Writes domain definitions, and creates and removes the storage that belongs to them."""
+
+    def __init__(
+        self,
+        client: LibvirtClient,
+        monitor: DomainMonitor,
+        jobs: Jobs,
+        readings: Readings,
+        listeners: MigrationListeners,
+        accelerator: Accelerator,
+        networks: NetworkTable,
+    ) -> None:
+        self._client = client
+        self._monitor = monitor
+        self._jobs = jobs
+        self._readings = readings
+        self._listeners = listeners
+        self._accelerator = accelerator
+        self._networks = networks
+
+    async def define(self, domain: Domain) -> None:
+        check_domain(domain, self._networks.names)
+        await self._client.serial.run(domain.uuid, self.define_unlocked(domain))
+
+    async def define_unlocked(self, domain: Domain, known: str = "") -> None:
+        """Define a domain without taking its lock.
+
+        :param known: the domain's definition on the source of an offline migration.
+        """
+        name = await self._client.guests.call(
+            "check names", partial(lookup.check_identity, domain=domain, owner=self._client.owner)
+        )
+        domain = replace(domain, name=name)
+        await self._readings.before_plugs(domain, on=False)
+        async with prepared_storage(domain, ensure_overlay):
+            await asyncio.to_thread(tpm_state.prepare, domain, self._client.tpm_states)
+            cache = await _cache(domain)
+            xml = domain_xml(domain, self._accelerator, cache, self._client.owner, self._networks)
+            define = partial(
+                domains.define,
+                domain=domain,
+                xml=xml,
+                owner=self._client.owner,
+                network=self._networks.nat_name,
+                known=known,
+            )
+            await self._client.guests.call(f"define domain {domain.uuid}", define)
+        self._monitor.add(domain.uuid)
+        self._monitor.watch_addresses(domain)
+
+    async def update(self, domain: Domain) -> None:
+        check_domain(domain, self._networks.names)
+        self._monitor.watch_addresses(domain)
+        act = partial(
+            update,
+            domain=domain,
+            owner=self._client.owner,
+            networks=self._networks,
+            cache=await _cache(domain),
+        )
+
+        async def in_its_turn() -> None:
+            await self._readings.before_plugs(domain, on=True)
+            await self._client.guests.call(f"update domain {domain.uuid}", act)
+
+        await self._client.serial.run(domain.uuid, in_its_turn())
+
+    async def rename(self, uuid: str, name: str) -> None:
+        act = partial(names.rename, name=check_name(name))
+        await self._client.call_serialized(self._client.guests, f"rename domain {uuid}", uuid, act)
+
+    async def undefine(self, uuid: str, directory: str) -> None:
+        check_uuid(uuid)
+        check_directory(directory)
+        await self._client.serial.run(uuid, self._undefine(uuid, directory))
+
+    async def _undefine(self, uuid: str, directory: str) -> None:
+        await self._listeners.close(uuid)
+        await self._readings.free_files(uuid, "the domain is removed")
+        await self._client.ends.call(
+            f"undefine domain {uuid}",
+            partial(
+                domains.undefine,
+                uuid=uuid,
+                directory=directory,
+                owner=self._client.owner,
+                network=self._networks.nat_name,
+                macs=self._monitor.macs(uuid),
+            ),
+        )
+        await self._jobs.turns.end(uuid, "the domain is removed")
+        await remove_storage(directory)
+        await asyncio.to_thread(tpm_state.remove, uuid, self._client.tpm_states)
+        self._monitor.remove(uuid)
+
+
+async def _cache(domain: Domain) -> Cache:
+    """Choose the cache mode. O_DIRECT requires support for the overlay, base and volumes."""
+    direct = await asyncio.to_thread(_direct_io, domain)
+    return Cache.NONE if direct else Cache.WRITEBACK
+
+
+def _direct_io(domain: Domain) -> bool:
+    volumes = [Path(disk.path) for disk in domain.disks]
+    # A missing file is reported when it is used.
+    existing = [path for path in volumes if path.exists()]
+    return supports_direct_io(Path(domain.overlay.path), Path(domain.overlay.base_path), *existing)

@@ -1,0 +1,62 @@
+"""Implements the libvirt backend's calls that concern the host instead of a domain."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import partial
+
+from blixard.hypervisor.contract.backend import (
+    Accelerator,
+    HostFacts,
+)
+from blixard.hypervisor.host.check import (
+    check_names,
+)
+from blixard.hypervisor.libvirt.client import LibvirtClient
+from blixard.hypervisor.libvirt.domain import observe as observing
+from blixard.hypervisor.libvirt.host import host_cpu
+from blixard.hypervisor.libvirt.networks.dhcp import keep_names
+from blixard.hypervisor.libvirt.networks.host import offered
+from blixard.hypervisor.networks.table import NetworkTable
+
+
+class HostCalls:
+    """Describes the host, and maintains the DNS records of its NAT network."""
+
+    def __init__(
+        self, client: LibvirtClient, accelerator: Accelerator, networks: NetworkTable
+    ) -> None:
+        self._client = client
+        self._accelerator = accelerator
+        self._networks = networks
+
+    async def facts(self) -> HostFacts:
+        found = await self._client.connection.call("describe the host", observing.host)
+        describe_cpu = partial(host_cpu.offer, accelerator=self._accelerator)
+        offer = await self._client.connection.call("describe the host's CPU", describe_cpu)
+        describe_networks = partial(offered, table=self._networks, owner=self._client.owner)
+        subnet, mtus = await self._client.connection.call(
+            "describe the networks", describe_networks
+        )
+        return HostFacts(
+            cpus=found.cpus,
+            memory_mib=found.memory_mib,
+            accelerator=self._accelerator,
+            hypervisor=f"QEMU {_version(found.hypervisor_version)}",
+            library=f"libvirt {_version(found.library_version)}",
+            offer=offer,
+            nat_subnet=subnet,
+            mtus=mtus,
+        )
+
+    async def name_guests(self, names: Mapping[str, str]) -> None:
+        check_names(names)
+        keep = partial(
+            keep_names, name=self._networks.nat_name, owner=self._client.owner, names=names
+        )
+        await self._client.connection.call("name the guests on nat", keep)
+
+
+def _version(number: int) -> str:
+    """Format a libvirt version, packed as 1,000,000 * major + 1,000 * minor + release."""
+    return f"{number // 1_000_000}.{number // 1_000 % 1_000}.{number % 1_000}"

@@ -1,0 +1,236 @@
+"""Implements the target's side of a live or offline migration for the libvirt backend."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import ExitStack, suppress
+from functools import partial
+from pathlib import Path
+from tempfile import NamedTemporaryFile
+
+import msgspec
+
+from blixard.hypervisor.contract.backend import Domain, Overlay
+from blixard.hypervisor.contract.migration import Berth, Sockets
+from blixard.hypervisor.disks.offline_stream import Letter
+from blixard.hypervisor.disks.overlay import check_base, check_existing, ensure_overlay, read_header
+from blixard.hypervisor.disks.qemu_img import rebase_qcow2
+from blixard.hypervisor.disks.volume_files import create_volume, remove_volume
+from blixard.hypervisor.host import migration_sockets
+from blixard.hypervisor.host.check import check_domain, check_uuid
+from blixard.hypervisor.host.domain_dir import prepared_storage, remove_storage
+from blixard.hypervisor.host.files import make_directory, supports_direct_io, translate_os_error
+from blixard.hypervisor.libvirt.client import LibvirtClient
+from blixard.hypervisor.libvirt.domain import lifecycle as domains
+from blixard.hypervisor.libvirt.domain import tpm_state
+from blixard.hypervisor.libvirt.domain.managed_save import file_of
+from blixard.hypervisor.libvirt.migration import console_history, offline_files
+from blixard.hypervisor.libvirt.migration import live as migration
+from blixard.hypervisor.libvirt.migration.listeners import MigrationListeners
+from blixard.hypervisor.libvirt.migration.offline_transfer import Reception
+from blixard.hypervisor.libvirt.monitor import DomainMonitor
+from blixard.hypervisor.libvirt.networks.host import prepare
+from blixard.hypervisor.libvirt.xml.nics import card, kept_addresses
+from blixard.hypervisor.networks.table import NetworkTable
+from blixard.model.errors import BlixardError, Code
+
+
+class IncomingMigrations:
+    """Prepares this host for a domain, and receives the files that libvirt does not migrate.
+
+    :param define: defines a domain without taking its lock, given its definition on the source.
+    """
+
+    def __init__(
+        self,
+        client: LibvirtClient,
+        monitor: DomainMonitor,
+        listeners: MigrationListeners,
+        define: Callable[[Domain, str], Awaitable[None]],
+        networks: NetworkTable,
+    ) -> None:
+        self._client = client
+        self._monitor = monitor
+        self._listeners = listeners
+        self._define = define
+        self._networks = networks
+
+    async def receive(
+        self,
+        domain: Domain,
+        volume_bytes: Mapping[str, int],
+        sockets: Sockets,
+        *,
+        live: bool = True,
+    ) -> Berth:
+        check_domain(domain, self._networks.names)
+        work = self._receive(domain, volume_bytes, sockets, live=live)
+        return await self._client.serial.run(domain.uuid, work)
+
+    async def has_arrived(self, uuid: str, *, persist: bool = True) -> bool:
+        check_uuid(uuid)
+        query = partial(migration.has_arrived, uuid=uuid, owner=self._client.owner, persist=persist)
+        if (reception := self._listeners.offline.get(uuid)) is not None and not reception.whole:
+            return False
+        return await self._client.guests.call(f"look for domain {uuid}", query)
+
+    async def _receive(
+        self, domain: Domain, volume_bytes: Mapping[str, int], sockets: Sockets, *, live: bool
+    ) -> Berth:
+        await self._listeners.close(domain.uuid)
+        free = partial(migration.check_free, uuid=domain.uuid, owner=self._client.owner)
+        await self._client.connection.call(f"look for domain {domain.uuid}", free)
+        remove = partial(
+            domains.undefine,
+            uuid=domain.uuid,
+            directory=domain.directory,
+            owner=self._client.owner,
+            network=self._networks.nat_name,
+        )
+        await self._client.ends.call(f"remove what is left of domain {domain.uuid}", remove)
+        await remove_storage(domain.directory)
+        await asyncio.to_thread(tpm_state.remove, domain.uuid, self._client.tpm_states)
+        await asyncio.to_thread(tpm_state.prepare, domain, self._client.tpm_states)
+        cards = {nic.mac: card(nic, self._networks) for nic in domain.nics}
+        make_ready = partial(
+            prepare,
+            cards=cards.values(),
+            table=self._networks,
+            owner=self._client.owner,
+            addresses=kept_addresses(domain.nics),
+        )
+        await self._client.guests.call("prepare the networks", make_ready)
+        self._monitor.set_macs(domain.uuid, cards)
+        berth = Berth(
+            name=domain.name,
+            directory=domain.directory,
+            base_path=domain.overlay.base_path,
+            cdrom_path="" if domain.cdrom is None else domain.cdrom.path,
+            drivers_path="" if domain.drivers is None else domain.drivers.path,
+            volumes={disk.name: disk.path for disk in domain.disks},
+            cards={mac: (nic_card.kind, nic_card.source) for mac, nic_card in cards.items()},
+            owner=self._client.owner,
+            direct_io=await asyncio.to_thread(_direct_io, domain),
+            live=live,
+        )
+        await self._make_way(domain.uuid, sockets)
+        self._monitor.add(domain.uuid)
+        if live:
+            self._monitor.expect_clock_lag(domain.uuid)  # its clock will lag after the downtime
+            await self._make_disks(domain, volume_bytes)
+            self._expect_history(domain, sockets)
+        else:
+            await self._expect_files(domain, berth, sockets)
+        return berth
+
+    async def _make_disks(self, domain: Domain, volume_bytes: Mapping[str, int]) -> None:
+        """Create empty disks for the migration to fill."""
+        async with prepared_storage(domain, ensure_overlay):
+            for disk in domain.disks:
+                await asyncio.to_thread(remove_volume, Path(disk.path))
+                await create_volume(Path(disk.path), volume_bytes[disk.name])
+
+    async def _make_way(self, uuid: str, sockets: Sockets) -> None:
+        self._listeners.sockets[uuid] = sockets
+        uid, gid = await self._client.connection.call(
+            "tell who runs guests", migration.process_owner
+        )
+        await asyncio.to_thread(migration_sockets.make_directory, sockets, uid=uid, gid=gid)
+
+    async def _expect_files(self, domain: Domain, berth: Berth, sockets: Sockets) -> None:
+        """Prepare the directories and start listening for the domain's files."""
+        async with prepared_storage(domain, _no_overlay):
+            for disk in domain.disks:
+                await asyncio.to_thread(remove_volume, Path(disk.path))
+                await asyncio.to_thread(make_directory, Path(disk.path).parent)
+            place = partial(offline_files.place_of, domain=domain)
+            take_in = partial(self._take_in, domain, berth)
+            self._listeners.offline[domain.uuid] = Reception(
+                sockets.files,
+                place,
+                take_in,
+                met=partial(migration_sockets.remove, sockets),
+            )
+
+    def _expect_history(self, domain: Domain, sockets: Sockets) -> None:
+        """Listen for the files that a live migration omits: read-only volumes and console log."""
+        log, socket_path = Path(domain.console_log), Path(sockets.files)
+
+        def place(name: str) -> Path:
+            if name.startswith(offline_files.VOLUME):
+                return offline_files.place_of(name, domain)
+            return console_history.place_of(name, log)
+
+        async def settle(letter: Letter) -> None:
+            try:
+                await asyncio.to_thread(console_history.join, log)
+            except OSError as error:
+                raise translate_os_error(error, "sorting the console's log") from error
+
+        def more(letter: Letter) -> bool:
+            return any(file.name.startswith(offline_files.VOLUME) for file in letter.files)
+
+        met = partial(socket_path.unlink, missing_ok=True)
+        self._listeners.live[domain.uuid] = Reception(
+            sockets.files, place, settle, met=met, more=more
+        )
+
+    async def _take_in(self, domain: Domain, berth: Berth, letter: Letter) -> None:
+        """Define the domain for the received files, and undefine it if that fails partway."""
+        try:
+            notes = msgspec.msgpack.decode(letter.notes, type=offline_files.Baggage)
+        except msgspec.MsgspecError as error:
+            raise BlixardError(Code.INVALID_ARGUMENT, f"what came is no domain: {error}") from error
+        await _settle_disk(domain.overlay)
+        try:
+            await self._complete(domain, berth, notes)
+        except BlixardError:
+            forget = partial(offline_files.let_go, uuid=domain.uuid, owner=self._client.owner)
+            with suppress(BlixardError):  # the domain may not be defined yet
+                await self._client.guests.call(f"forget domain {domain.uuid}", forget)
+            raise
+
+    async def _complete(self, domain: Domain, berth: Berth, notes: offline_files.Baggage) -> None:
+        uuid = domain.uuid
+        await self._define(domain, notes.definition)
+        snapshots = partial(
+            offline_files.define_snapshots, uuid=uuid, owner=self._client.owner, baggage=notes
+        )
+        await self._client.guests.call(f"define the snapshots of domain {uuid}", snapshots)
+        memory = offline_files.place_of(offline_files.MEMORY, domain)
+        if await asyncio.to_thread(memory.exists):
+            await asyncio.to_thread(shutil.move, memory, file_of(domain.name, self._client.saves))
+            settle = partial(offline_files.settle_memory, name=domain.name, berth=berth)
+            await self._client.guests.call(f"settle the memory of domain {uuid}", settle)
+
+
+async def _no_overlay(overlay: Overlay) -> bool:
+    """Only check the base image, because the overlay comes from the source."""
+    await asyncio.to_thread(check_base, overlay)
+    return False
+
+
+async def _settle_disk(overlay: Overlay) -> None:
+    """Point the root disk's backing file at this host's base image, and validate the disk."""
+    path = Path(overlay.path)
+    header = await asyncio.to_thread(read_header, path)
+    if header is None:
+        raise BlixardError(Code.INVALID_ARGUMENT, "no root disk came")
+    if (header.backing_path, header.backing_format) != (overlay.base_path, overlay.base_format):
+        await rebase_qcow2(path, overlay.base_path, overlay.base_format)
+        header = await asyncio.to_thread(read_header, path)
+        assert header is not None, "it was there just now"
+    check_existing(overlay, header)
+
+
+def _direct_io(domain: Domain) -> bool:
+    """Return whether O_DIRECT works for the base image and the future disks' directories."""
+    places = {Path(domain.directory).parent, *(Path(disk.path).parent for disk in domain.disks)}
+    with ExitStack() as probes:
+        files = [Path(domain.overlay.base_path)]
+        for place in places:
+            make_directory(place)
+            files.append(Path(probes.enter_context(NamedTemporaryFile(dir=place)).name))
+        return supports_direct_io(*files)
