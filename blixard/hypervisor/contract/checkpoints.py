@@ -11,12 +11,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
+from blixard.hypervisor.contract.domain import Overlay
 from blixard.model.boot_state import BootState
-
-if TYPE_CHECKING:
-    from blixard.hypervisor.contract.backend import Overlay
 
 BLOCK_BYTES = 64 << 10
 """Granularity of change tracking. The last block of a disk may be shorter."""

@@ -9,15 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from enum import StrEnum
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 import msgspec
 
+from blixard.hypervisor.contract.domain import Domain
 from blixard.model.errors import BlixardError, Code
-
-if TYPE_CHECKING:
-    from blixard.hypervisor.contract.backend import Domain
-
 
 UNRESPONSIVE = "process"
 """The `field` of errors about a guest whose process hangs."""

@@ -10,13 +10,14 @@ import asyncio
 import errno
 import os
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
 from blixard.images.blobs.errors import storage_errors
+from blixard.images.blobs.stored import StoredImage
 from blixard.images.formats import containers, foreign
 from blixard.images.formats.containers import Form
 from blixard.images.formats.detect import HEADER_BYTES
@@ -27,10 +28,6 @@ from blixard.model.errors import invalid
 from blixard.model.sizes import format_bytes
 from blixard.security.sandbox import Limits, image_sandbox
 
-if TYPE_CHECKING:
-    from blixard.images.blobs.stored import StoredImage
-    from blixard.images.importing.upload import Upload
-
 T = TypeVar("T")
 
 CONCURRENCY = 2
@@ -39,6 +36,16 @@ GROWN_BYTES_FREE = 8 << 30
 """Output is limited to `GROWTH_MAX` times the source size or this size, whichever is larger."""
 
 _LOOK_SECONDS = 0.1
+
+
+class Target(Protocol):
+    """An empty upload that a sandboxed program writes to. `Upload` documents the methods."""
+
+    def lend(self) -> int: ...
+    async def account(self) -> None: ...
+    async def take_written(self, progress: Callable[[int, int | None], None]) -> None: ...
+    async def commit(self) -> StoredImage: ...
+    async def abort(self) -> None: ...
 
 
 def form_of(fd: int, declared_format: str) -> Form:
@@ -65,7 +72,7 @@ class Preparer:
     def __init__(
         self,
         root: Path,
-        blank: Callable[[str], Awaitable[Upload]],
+        blank: Callable[[str], Awaitable[AbstractAsyncContextManager[Target]]],
         *,
         max_virtual_size_bytes: int,
     ) -> None:
@@ -111,7 +118,7 @@ class Preparer:
             return await target.commit(), " in ".join((disk.form, *reversed(unpacked.layers)))
 
     async def _convert(
-        self, disk: Disk, target: Upload, limits: Limits, progress: StepProgress
+        self, disk: Disk, target: Target, limits: Limits, progress: StepProgress
     ) -> None:
         progress("converting", 0, disk.size)
         work = convert(
@@ -145,7 +152,7 @@ async def unpack_to_tar(
 async def _unpack(
     fd: int,
     form: Form,
-    target: Upload,
+    target: Target,
     declared_format: str,
     limits: Limits,
     progress: StepProgress,

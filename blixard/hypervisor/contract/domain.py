@@ -1,0 +1,131 @@
+"""Defines `Domain`, the description of a VM that a backend needs to run it, and its parts."""
+
+from __future__ import annotations
+
+import msgspec
+
+from blixard.model.hardware import DiskBus, GuestClock, NicModel
+from blixard.model.platform import GuestCpu
+from blixard.model.vm import USER_NETWORK, Firmware, Graphics
+
+
+class Nic(msgspec.Struct, frozen=True, kw_only=True):
+    """A network interface card (NIC).
+
+    :param mac: unicast MAC address, lower-case, colon-separated.
+    :param network: a name in :class:`blixard.hypervisor.networks.table.NetworkTable`. ``user`` is
+        QEMU's user-mode network, which allows only outbound connections.
+    :param address: on ``nat``, the address that DHCP reserves for the guest; '' for a dynamic
+        address. An address outside the network's guest range is treated as ''.
+    """
+
+    mac: str
+    network: str = USER_NETWORK
+    address: str = ""
+    model: NicModel = NicModel.VIRTIO
+
+
+class Overlay(msgspec.Struct, frozen=True, kw_only=True):
+    """The root disk: a qcow2 file that stores the differences from a read-only base image.
+
+    :param path: absolute path of the overlay, inside the domain's directory.
+    :param base_path: absolute path of the base image, which is never written.
+    :param base_format: ``raw`` or ``qcow2``; never probed from the content.
+    :param size_bytes: virtual size; a multiple of 512 and at least the size of the base.
+    :param must_exist: if the file is missing, define() fails with CONFLICT instead of creating it.
+    """
+
+    path: str
+    base_path: str
+    base_format: str
+    size_bytes: int
+    must_exist: bool = False
+
+
+class Seed(msgspec.Struct, frozen=True, kw_only=True):
+    """A cloud-init NoCloud data source, attached to the guest as an ISO 9660 disk.
+
+    :param path: absolute path of the ISO, inside the domain's directory.
+    :param hostname: ``local-hostname`` of the meta-data.
+    :param instance_id: a new ID makes cloud-init treat the next boot as a first boot.
+    :param user_data: text of ``user-data``; may contain secrets.
+    :param network_config: text of ``network-config``; if empty, the file is omitted.
+    """
+
+    path: str
+    hostname: str
+    instance_id: str
+    user_data: str
+    network_config: str = ""
+
+
+class Disk(msgspec.Struct, frozen=True, kw_only=True):
+    """A volume attached as an additional disk, writable by default.
+
+    :param name: the volume's name. The guest sees the first 20 characters as the disk's serial.
+    :param path: absolute path of the volume's file, outside the domain's directory.
+    """
+
+    name: str
+    path: str
+    read_only: bool = False
+
+
+class Cdrom(msgspec.Struct, frozen=True, kw_only=True):
+    """CD-ROM media: the absolute path of a raw image, which is never written."""
+
+    path: str
+
+
+class GuestPlatform(msgspec.Struct, frozen=True, kw_only=True):
+    """The CPU baseline that a guest sees on every host: a versioned machine type and a CPU.
+
+    :param number: the baseline's number, which :class:`Observation` reports.
+    :param cpu: None to use the host's CPU.
+    :param nic_boot_roms: whether NICs have a boot ROM.
+    """
+
+    number: int
+    machine: str
+    cpu: GuestCpu | None
+    nic_boot_roms: bool = True
+
+
+class Domain(msgspec.Struct, frozen=True, kw_only=True):
+    """Everything needed to run one VM on this host.
+
+    :param uuid: canonical lower-case UUID, which identifies the domain in all other calls.
+    :param directory: absolute path that holds the overlay, seed, console log and firmware
+        variables. undefine() removes the directory, so nothing in it may outlive the domain.
+    :param revision: the spec revision this definition came from; :class:`Observation` reports it.
+    :param max_vcpus: the most vCPUs that update() can hot-plug up to; 0 disables hot-plug.
+    :param max_memory_mib: the same limit for memory.
+    :param disks: volumes, in the order in which the guest sees them.
+    :param cdrom: the media in the CD-ROM drive that every domain has; None for an empty drive.
+    :param platform: None for the host's CPU and newest machine type.
+    :param drivers: the media in a second CD-ROM drive, which exists only if this is set.
+    """
+
+    uuid: str
+    name: str
+    vcpus: int
+    memory_mib: int
+    overlay: Overlay
+    seed: Seed | None
+    nics: tuple[Nic, ...]
+    console_log: str
+    directory: str
+    revision: int
+    firmware: Firmware = Firmware.BIOS
+    graphics: Graphics = Graphics.NONE
+    max_vcpus: int = 0
+    max_memory_mib: int = 0
+    disks: tuple[Disk, ...] = ()
+    cdrom: Cdrom | None = None
+    platform: GuestPlatform | None = None
+    disk_bus: DiskBus = DiskBus.VIRTIO
+    clock: GuestClock = GuestClock.UTC
+    tpm: bool = False
+    secure_boot: bool = False
+    hyperv: bool = False
+    drivers: Cdrom | None = None
