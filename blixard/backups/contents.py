@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import errno
 import hashlib
 import os
 from collections.abc import Iterator, Mapping, Sequence
@@ -13,6 +12,7 @@ from blixard.backups import manifest
 from blixard.backups.manifest import LIST_BLOCKS, LIST_SPAN, UNWRITTEN, ZEROS, Content
 from blixard.backups.packs import PIECE_BYTES, Damaged, digest_of
 from blixard.backups.pieces import Pieces
+from blixard.fileio.sparse import next_data
 
 _ZERO_BLOCK = bytes(PIECE_BYTES)
 _ZERO_DIGEST = digest_of(_ZERO_BLOCK)
@@ -62,18 +62,13 @@ class FileCopy:
         """Store the next block list's worth of the file."""
         length = min(LIST_SPAN, self.size_bytes - self.done_bytes)
         with self._path.open("rb") as file:  # reopened each time: a step may outlive its caller
-            hole = self._is_hole(file.fileno(), length)
+            end = self.done_bytes + length
+            hole = next_data(file.fileno(), self.done_bytes, end) >= end
             data = bytes(length) if hole else os.pread(file.fileno(), length, self.done_bytes)
         self.sha256.update(data)
         if not hole:
             self.lists[self.done_bytes // LIST_SPAN] = patched(pieces, "", {0: data})
         self.done_bytes += length
-
-    def _is_hole(self, fd: int, length: int) -> bool:
-        try:
-            return os.lseek(fd, self.done_bytes, os.SEEK_DATA) >= self.done_bytes + length
-        except OSError as error:
-            return error.errno == errno.ENXIO
 
 
 def is_whole(pieces: Pieces, content: Content) -> bool:

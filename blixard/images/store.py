@@ -19,9 +19,10 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
+from blixard.fileio.sync import sync_directory
 from blixard.images.blobs import incoming_files, manifests
 from blixard.images.blobs.errors import storage_errors
-from blixard.images.blobs.layout import Layout, check_sha256, set_mark, sync_directory
+from blixard.images.blobs.layout import Layout, check_sha256, set_mark
 from blixard.images.blobs.leases import Holds
 from blixard.images.blobs.space import Reservation
 from blixard.images.blobs.stored import StoredImage, read, read_all

@@ -7,13 +7,13 @@ there. The file therefore grows with the disk's data and not with its virtual si
 
 from __future__ import annotations
 
-import errno
 import os
 from collections.abc import Iterator
 from pathlib import Path
 
 from blake3 import blake3
 
+from blixard.fileio.sparse import data_extents, write_all
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent
 from blixard.hypervisor.host.files import PRIVATE_MODE
 
@@ -74,27 +74,15 @@ class Checksums:
 
     def _allocated(self, first: int, end: int) -> Iterator[tuple[int, int]]:
         """Yield the ranges of block numbers whose entries are not in a hole of the file."""
-        while first < end:
-            try:
-                data = os.lseek(self._fd, first * ENTRY_BYTES, os.SEEK_DATA)
-            except OSError as error:
-                if error.errno == errno.ENXIO:
-                    return
-                raise
-            hole = os.lseek(self._fd, data, os.SEEK_HOLE)
-            start, first = data // ENTRY_BYTES, -(-hole // ENTRY_BYTES)
-            if start < end:
-                yield start, min(first, end)
+        for start, stop in data_extents(self._fd, end * ENTRY_BYTES, first * ENTRY_BYTES):
+            yield start // ENTRY_BYTES, -(-stop // ENTRY_BYTES)
 
     def _fill(self, first: int, end: int, entry: bytes) -> None:
         for start in range(first, end, _ENTRIES_PER_WRITE):
             self._write(start, entry * min(end - start, _ENTRIES_PER_WRITE))
 
     def _write(self, first: int, entries: bytes) -> None:
-        left, at = memoryview(entries), first * ENTRY_BYTES
-        while left:
-            written = os.pwrite(self._fd, left, at)
-            left, at = left[written:], at + written
+        write_all(self._fd, entries, first * ENTRY_BYTES)
 
 
 def _blocks(offset: int, length: int) -> tuple[int, int]:

@@ -22,8 +22,9 @@ from pathlib import Path
 import msgspec
 from blake3 import blake3
 
+from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.checkpoints import Extent
-from blixard.hypervisor.host.files import PRIVATE_MODE, fsync_path, write_private
+from blixard.hypervisor.host.files import PRIVATE_MODE, write_private
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.standby import DAMAGED
@@ -164,7 +165,7 @@ def write(directory: Path, index: Index) -> None:
     if not _markers(directory) and path.exists():
         (directory / _marker(path.read_bytes())).touch(PRIVATE_MODE)
     (directory / _marker(content)).touch(PRIVATE_MODE)
-    fsync_path(directory)
+    sync_directory(directory)
     write_private(path, content)
     tidy(directory, index)
 
@@ -181,7 +182,7 @@ def tidy(directory: Path, index: Index) -> None:
 def forget(directory: Path) -> None:
     """Remove the index durably, so that a partly deleted replica cannot appear complete."""
     (directory / _NAME).unlink(missing_ok=True)
-    fsync_path(directory)
+    sync_directory(directory)
 
 
 def _marker(content: bytes) -> str:

@@ -15,6 +15,7 @@ import msgspec
 from blake3 import blake3
 
 from blixard.dataplane.channel.ports import MAX_BODY_BYTES
+from blixard.fileio.sparse import write_all
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent
 from blixard.hypervisor.host.files import PRIVATE_MODE
 from blixard.replication.index import Damaged, Delta
@@ -92,11 +93,8 @@ class DeltaWriter:
             os.ftruncate(self._fd, self._length)
         head = msgspec.msgpack.encode((file, piece))
         for part in (_LENGTHS.pack(len(head), len(data)) + head, data):
-            left = memoryview(part)
-            while left:
-                written = os.pwrite(self._fd, left, self._length)
-                self._length += written
-                left = left[written:]
+            write_all(self._fd, part, self._length)
+            self._length += len(part)
 
     def sync(self) -> Delta:
         """Make the data durable. The directory entry becomes durable with the next index write."""

@@ -15,13 +15,13 @@ import structlog
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
+from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.checkpoints import Checkpoints
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.files import (
     MEDIA_ERRORS,
     PRIVATE_MODE,
     commit_partial,
-    fsync_path,
     make_directory,
     partial_path,
     remove_directory,
@@ -233,7 +233,7 @@ class StandbyStore:
                 _move(source, place)
             elif not place.exists():
                 raise Damaged(source, "is missing")
-            fsync_path(place.parent)
+            sync_directory(place.parent)
         state, files = boot.read(directory, point), self._layout.vm(vm.uuid)
         nvram_tpm.write(files, state, secure_boot=vm.spec.secure_boot)
 

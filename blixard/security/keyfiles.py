@@ -13,6 +13,7 @@ import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 
+from blixard.fileio.sync import sync_directory
 from blixard.model.errors import BlixardError, Code
 
 _TEMPORARY = ".blixard-key-"
@@ -77,15 +78,6 @@ def read_private(path: Path) -> bytes:
                 f"read it; if nobody has, run chmod 600 {path}",
             )
         return file.read()
-
-
-def sync_directory(path: Path) -> None:
-    """Make renames within a directory durable."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def _fill(descriptor: int, data: bytes) -> None:

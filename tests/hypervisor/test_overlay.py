@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from blixard.fileio.qcow2 import parse_header
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.disks.overlay import QEMU_IMG, ensure_overlay, grow_overlay, read_header
-from blixard.hypervisor.disks.qcow2 import Qcow2Header, parse_header
 from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import Sandbox, image_sandbox
 
@@ -62,9 +62,9 @@ def program(tmp_path: Path, body: str) -> str:
 @needs_qemu_img
 async def test_the_overlay_names_its_base_and_format(overlay: Overlay):
     assert await ensure_overlay(overlay)
-    assert read_header(Path(overlay.path)) == Qcow2Header(
-        size_bytes=8 * MIB, backing_path=overlay.base_path, backing_format="raw"
-    )
+    header = read_header(Path(overlay.path))
+    assert header is not None and header.size_bytes == 8 * MIB
+    assert (header.backing_path, header.backing_format) == (overlay.base_path, "raw")
     assert files(overlay) == ["root.qcow2"]
     assert Path(overlay.path).stat().st_mode & 0o777 == 0o600
     subprocess.run((QEMU_IMG, "check", "-q", overlay.path), check=True)
@@ -257,9 +257,11 @@ def test_any_bytes_give_a_header_or_a_value_error(data: bytes):
 def test_headers_of_both_versions(tmp_path: Path, compat: str):
     base = qcow2(tmp_path / "base.qcow2")
     top = qcow2(tmp_path / "top.qcow2", "-o", f"compat={compat}", "-b", str(base), "-F", "qcow2")
-    assert parse_header(top.read_bytes()[:65536]) == Qcow2Header(
-        size_bytes=4 * MIB, backing_path=str(base), backing_format="qcow2"
-    )
+    header = parse_header(top.read_bytes()[:65536])
+    assert header.size_bytes == 4 * MIB
+    assert (header.backing_path, header.backing_format) == (str(base), "qcow2")
+    # In version 2, the header extensions occupy the place of the feature bits.
+    assert (header.incompatible_features, header.compression_type) == (0, 0)
 
 
 @needs_qemu_img

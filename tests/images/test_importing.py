@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from blixard.images.blobs.holes import BLOCK_BYTES, data_runs
+from blixard.fileio.sparse import BLOCK_BYTES, data_runs
 from blixard.images.importing.writer import BUFFER_BYTES, Importer
 
 # A piece: how many bytes, and the byte they all have; zero is as likely as all others together.

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from blixard.backups.store_io import protocol
 from blixard.backups.store_io.protocol import Disconnected, Operation, Reply, Request
+from blixard.fileio.sync import sync_directory
 
 _WRITE_BYTES = 1 << 20
 
@@ -119,12 +120,9 @@ def _create(path: Path, payload: Iterator[bytes]) -> None:
 
 
 def _sync(directory: Path) -> None:
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        os.fsync(fd)
+        sync_directory(directory)
     except OSError as error:
         # Some file systems make directory entries durable at once, and refuse the call.
         if error.errno not in {errno.EINVAL, errno.ENOTSUP}:
             raise
-    finally:
-        os.close(fd)

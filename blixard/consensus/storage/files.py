@@ -48,15 +48,6 @@ def write_all(fd: int, data: bytes) -> None:
         view = view[os.write(fd, view) :]
 
 
-def sync_directory(directory: Path) -> None:
-    """Make the creation, renaming and removal of files in ``directory`` durable."""
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
-
-
 def remove_temporaries(directory: Path) -> None:
     """Delete temporary files left by a crash. The caller must hold the directory lock."""
     for path in directory.glob("*" + TEMPORARY_SUFFIX):

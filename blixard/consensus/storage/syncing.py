@@ -14,8 +14,8 @@ from blixard.consensus.storage.files import (
     StorageError,
     full_error,
     is_full,
-    sync_directory,
 )
+from blixard.fileio.sync import sync_directory
 from blixard.model.errors import BlixardError, Code
 
 

@@ -15,9 +15,9 @@ import struct
 from collections.abc import Callable
 from pathlib import Path
 
+from blixard.fileio.qcow2 import HEADER_READ_BYTES, bitmap_directory
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES
 from blixard.hypervisor.disks.checkpoint_names import chain_of
-from blixard.hypervisor.disks.qcow2 import HEADER_READ_BYTES, bitmap_directory
 from blixard.hypervisor.disks.qemu_img import QEMU_IMG, TIMEOUT_SECONDS, lent, lone_qcow2, run_on
 from blixard.hypervisor.host.files import fsync_path, translate_os_error
 from blixard.model.errors import BlixardError, Code

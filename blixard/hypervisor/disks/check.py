@@ -13,7 +13,7 @@ import os
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
-from blixard.hypervisor.disks.qcow2 import HEADER_READ_BYTES, is_marked_corrupt, parse_header
+from blixard.fileio.qcow2 import HEADER_READ_BYTES, parse_header
 from blixard.hypervisor.disks.qemu_img import QEMU_IMG, failed, lent, lone_qcow2
 from blixard.hypervisor.host.files import MEDIA_ERRORS, translate_os_error
 from blixard.model.errors import BlixardError, Code
@@ -65,7 +65,7 @@ def _header_damage(head: bytes, base_path: str) -> str:
         header = parse_header(head)
     except ValueError as error:
         return f"has a damaged header: {error}"
-    if is_marked_corrupt(head):
+    if header.is_marked_corrupt:
         return "was marked as corrupt by QEMU"
     if base_path and header.backing_path != base_path:
         return f"names {header.backing_path!r} as its image instead of {base_path!r}"

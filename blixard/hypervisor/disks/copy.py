@@ -12,6 +12,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
+from blixard.fileio.sparse import data_extents
 from blixard.hypervisor.contract.backend import Domain, Overlay, Proceed
 from blixard.hypervisor.host.files import (
     PRIVATE_MODE,
@@ -154,15 +155,10 @@ class DiskCopy:
 
     def _find_data(self) -> bool:
         """Seek to the next range of data. Return False if only a hole remains."""
-        try:
-            start = os.lseek(self._from, self._offset, os.SEEK_DATA)
-            end = os.lseek(self._from, start, os.SEEK_HOLE)
-        except OSError as error:
-            if error.errno == errno.ENXIO:
-                return False
-            raise
-        self._offset, self._data_end = start, min(end, self._before.st_size)
-        return start < self._data_end
+        extent = next(data_extents(self._from, self._before.st_size, self._offset), None)
+        if extent is not None:
+            self._offset, self._data_end = extent
+        return extent is not None
 
     def _copy(self, count: int) -> int:
         at = self._offset

@@ -7,7 +7,6 @@ peers. Every function blocks; shut the socket down to abort a transfer.
 
 from __future__ import annotations
 
-import errno
 import os
 import select
 import socket
@@ -18,7 +17,9 @@ from pathlib import Path
 
 import msgspec
 
-from blixard.hypervisor.host.files import PRIVATE_MODE, fsync_path, translate_os_error
+from blixard.fileio.sparse import data_extents, write_all
+from blixard.fileio.sync import sync_directory
+from blixard.hypervisor.host.files import PRIVATE_MODE, translate_os_error
 from blixard.model.errors import BlixardError, Code
 
 LETTER_BYTES_MAX = 64 << 20
@@ -179,31 +180,21 @@ def _write(way: socket.socket, path: Path, size_bytes: int) -> None:
                 _pwrite(fd, buffer[:count], offset, path)
                 offset, left = offset + count, left - count
         os.fsync(fd)
-        fsync_path(path.parent)
+        sync_directory(path.parent)
     finally:
         os.close(fd)
 
 
 def _pwrite(fd: int, data: memoryview, offset: int, path: Path) -> None:
     try:
-        while data:
-            written = os.pwrite(fd, data, offset)
-            data, offset = data[written:], offset + written
+        write_all(fd, data, offset)
     except OSError as error:
         raise translate_os_error(error, f"writing {path}") from error
 
 
 def _slices(fd: int, size_bytes: int) -> Iterator[tuple[int, int]]:
     """Yield the offset and length of a file's data ranges, each at most SLICE_BYTES long."""
-    end = 0
-    while end < size_bytes:
-        try:
-            start = os.lseek(fd, end, os.SEEK_DATA)
-        except OSError as error:
-            if error.errno == errno.ENXIO:
-                return  # only a hole is left
-            raise
-        end = min(os.lseek(fd, start, os.SEEK_HOLE), size_bytes)
+    for start, end in data_extents(fd, size_bytes):
         for offset in range(start, end, SLICE_BYTES):
             yield offset, min(SLICE_BYTES, end - offset)
 

@@ -11,8 +11,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.host.files import (
-    fsync_path,
     make_directory,
     remove_directory,
     translate_os_error,
@@ -64,7 +64,7 @@ def _rename(source: Path, place: Path) -> None:
         source.rename(place)
     for directory in {source.parent, place.parent}:
         if directory.exists():
-            fsync_path(directory)
+            sync_directory(directory)
 
 
 @contextmanager

@@ -11,9 +11,9 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+from blixard.fileio.qcow2 import HEADER_READ_BYTES, Qcow2Header, parse_header
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.disks import saved_memory
-from blixard.hypervisor.disks.qcow2 import HEADER_READ_BYTES, Qcow2Header, parse_header
 from blixard.hypervisor.disks.qemu_img import (
     QEMU_IMG,
     TIMEOUT_SECONDS,

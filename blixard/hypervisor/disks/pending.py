@@ -6,10 +6,10 @@ import errno
 import os
 from pathlib import Path
 
+from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.host.files import (
     PRIVATE_MODE,
     commit_partial,
-    fsync_path,
     make_directory,
     partial_path,
 )
@@ -48,7 +48,7 @@ class PendingFile:
             os.link(f"/proc/self/fd/{self.fd}", self.path.name, dst_dir_fd=directory)
         finally:
             os.close(directory)
-        fsync_path(self.path.parent)
+        sync_directory(self.path.parent)
 
     def close(self) -> None:
         """Close the file, discarding it unless it was published."""

@@ -13,11 +13,10 @@ import struct
 from collections.abc import Iterator
 from pathlib import Path
 
-from blixard.hypervisor.disks.qcow2 import MAGIC
+from blixard.fileio.qcow2 import MAGIC, V2_HEADER_BYTES, decode_fields
 from blixard.hypervisor.host.files import translate_os_error
 from blixard.model.errors import BlixardError, Code
 
-_LAYOUT = struct.Struct(">20xIQ4xIQ")  # cluster bits, virtual size, L1 entries, L1 offset
 _ENTRY = struct.Struct(">Q")
 _OFFSET_MASK = 0x00FF_FFFF_FFFF_FE00
 _MAX_CLUSTER_BITS, _MAX_L1 = 21, 1 << 22
@@ -33,7 +32,7 @@ def erase_commands(path: Path) -> list[str]:
             clusters = list(_saved_clusters(file.fileno()))
     except OSError as error:
         raise translate_os_error(error, f"reading {path}") from error
-    except struct.error as error:
+    except (EOFError, struct.error) as error:
         raise BlixardError(Code.FAILED_PRECONDITION, f"the disk {path} is truncated") from error
     runs: list[tuple[int, int]] = []
     for offset, length in clusters:
@@ -56,15 +55,18 @@ def check_erased(path: Path) -> None:
 
 def _saved_clusters(fd: int) -> Iterator[tuple[int, int]]:
     """Yield the offset in the saved memory, and the length, of each non-zero mapped cluster."""
-    header = os.pread(fd, _LAYOUT.size, 0)
-    cluster_bits, size_bytes, l1_entries, l1_offset = _LAYOUT.unpack(header)
-    if not header.startswith(MAGIC) or cluster_bits > _MAX_CLUSTER_BITS or l1_entries > _MAX_L1:
+    data = os.pread(fd, V2_HEADER_BYTES, 0)
+    if len(data) < V2_HEADER_BYTES:
+        raise EOFError
+    header = decode_fields(data)
+    cluster_bits, l1_entries = header.cluster_bits, header.l1_entries
+    if header.magic != MAGIC or cluster_bits > _MAX_CLUSTER_BITS or l1_entries > _MAX_L1:
         return  # QEMU rejects such an image with its own error
     cluster_bytes = 1 << cluster_bits
     table_span = cluster_bytes * (cluster_bytes // _ENTRY.size)
-    first = -(-size_bytes // table_span)  # the saved memory starts with the next L2 table
+    first = -(-header.size_bytes // table_span)  # the saved memory starts with the next L2 table
     zeros = bytes(cluster_bytes)
-    tables = _entries(fd, l1_offset + first * _ENTRY.size, max(0, l1_entries - first))
+    tables = _entries(fd, header.l1_offset + first * _ENTRY.size, max(0, l1_entries - first))
     for table_index, table in enumerate(tables):
         if not table & _OFFSET_MASK:
             continue

@@ -12,10 +12,10 @@ import time
 from collections.abc import Collection
 from pathlib import Path
 
+from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.disks.volume_files import remove_volume
 from blixard.hypervisor.host.files import (
     commit_partial,
-    fsync_path,
     make_directory,
     partial_path,
     remove_directory,
@@ -71,7 +71,7 @@ class Staging:
         for uuid in self._volumes(self.files):
             self._note(uuid).unlink()
         self.files.directory.rename(to.directory)
-        fsync_path(to.directory.parent)
+        sync_directory(to.directory.parent)
 
     def was_handed_over(self, to: VmFiles) -> bool:
         """Return whether the VM's directory came from this restore."""

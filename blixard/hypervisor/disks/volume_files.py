@@ -6,11 +6,11 @@ import asyncio
 import os
 from pathlib import Path
 
+from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.disks.qemu_img import QEMU_IMG, TIMEOUT_SECONDS, create_qcow2
 from blixard.hypervisor.host.files import (
     commit_partial,
-    fsync_path,
     make_directory,
     partial_path,
     translate_os_error,
@@ -88,6 +88,6 @@ def remove_volume(path: Path) -> None:
         for file in (path, partial_path(path)):
             file.unlink(missing_ok=True)
         if path.parent.is_dir():
-            fsync_path(path.parent)
+            sync_directory(path.parent)
     except OSError as error:
         raise translate_os_error(error, f"removing the volume {path}") from error

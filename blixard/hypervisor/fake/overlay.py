@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from pathlib import Path
 
+from blixard.fileio import sparse
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.host.files import translate_os_error, write_private
 from blixard.model.errors import BlixardError, Code
@@ -59,9 +59,7 @@ def _first_line(path: Path) -> str:
 
 
 def write_all(fd: int, content: bytes) -> None:
-    left = memoryview(content)
     try:
-        while left:
-            left = left[os.pwrite(fd, left, len(content) - len(left)) :]
+        sparse.write_all(fd, content, 0)
     except OSError as error:
         raise translate_os_error(error, "exporting a disk") from error

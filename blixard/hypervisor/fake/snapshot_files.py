@@ -8,10 +8,10 @@ from pathlib import Path
 
 import msgspec
 
+from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.fake.store import Record
 from blixard.hypervisor.host.files import (
-    fsync_path,
     make_directory,
     translate_os_error,
     write_private,
@@ -76,7 +76,7 @@ class SnapshotFiles:
         try:
             if self._path(uuid, name).exists():
                 self._path(uuid, name).unlink()
-                fsync_path(self._directory(uuid))
+                sync_directory(self._directory(uuid))
         except OSError as error:
             raise translate_os_error(error, "removing a fake snapshot") from error
 

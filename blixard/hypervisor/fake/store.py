@@ -6,9 +6,9 @@ from pathlib import Path
 
 import msgspec
 
+from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.backend import Domain, DomainState
 from blixard.hypervisor.host.files import (
-    fsync_path,
     make_directory,
     translate_os_error,
     write_private,
@@ -67,7 +67,7 @@ class FakeStore:
         """Delete a domain's record durably."""
         try:
             self._path(uuid).unlink(missing_ok=True)
-            fsync_path(self._root)
+            sync_directory(self._root)
         except OSError as error:
             raise translate_os_error(error, "removing a fake domain") from error
 

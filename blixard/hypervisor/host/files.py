@@ -7,6 +7,7 @@ import os
 import shutil
 from pathlib import Path
 
+from blixard.fileio.sync import sync_directory
 from blixard.model.errors import BlixardError, Code
 
 # Traversable so that the hypervisor's user can reach its files, but not listable.
@@ -26,7 +27,7 @@ def partial_path(path: Path) -> Path:
 
 
 def fsync_path(path: Path) -> None:
-    """Make a file's content, or a directory's entries, durable."""
+    """Make a file's content durable."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)
@@ -39,7 +40,7 @@ def commit_partial(path: Path) -> None:
     partial = partial_path(path)
     fsync_path(partial)
     partial.rename(path)
-    fsync_path(path.parent)
+    sync_directory(path.parent)
 
 
 def write_private(path: Path, content: bytes) -> None:
@@ -68,7 +69,7 @@ def make_directory(path: Path) -> bool:
     else:
         created = True
     path.chmod(DIRECTORY_MODE)  # mkdir's mode passes through the umask
-    fsync_path(path.parent)
+    sync_directory(path.parent)
     return created
 
 
@@ -83,7 +84,7 @@ def remove_directory(path: Path) -> None:
         )
     if path.exists():
         shutil.rmtree(path)
-        fsync_path(path.parent)
+        sync_directory(path.parent)
 
 
 def supports_direct_io(*paths: Path) -> bool:

@@ -12,9 +12,10 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from blixard.fileio.sparse import data_extents
+from blixard.fileio.sync import sync_directory
 from blixard.images.blobs.errors import free_bytes
-from blixard.images.blobs.extents import data_extents
-from blixard.images.blobs.layout import Layout, sync_directory
+from blixard.images.blobs.layout import Layout
 from blixard.images.formats.bitmap import Bitmap
 from blixard.images.formats.manifest import DIGEST_BYTES, Manifest, digest_bytes
 from blixard.model.errors import BlixardError, Code

@@ -18,10 +18,10 @@ not list them.
 
 from __future__ import annotations
 
-import os
 import re
 from pathlib import Path
 
+from blixard.fileio.sync import sync_directory
 from blixard.images.formats.manifest import Kind
 from blixard.model.errors import invalid
 
@@ -125,12 +125,3 @@ def make_directory(directory: Path, mode: int) -> None:
     directory.mkdir(exist_ok=True)
     directory.chmod(mode)
     sync_directory(directory.parent)
-
-
-def sync_directory(directory: Path) -> None:
-    """Make the names in ``directory`` survive a crash. Raises OSError."""
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)

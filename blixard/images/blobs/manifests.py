@@ -13,7 +13,8 @@ import secrets
 from collections.abc import Iterable
 from contextlib import suppress
 
-from blixard.images.blobs.layout import Layout, sync_directory
+from blixard.fileio.sync import sync_directory
+from blixard.images.blobs.layout import Layout
 from blixard.images.blobs.verify import READ_BYTES
 from blixard.images.formats.chunking import Chunker
 from blixard.images.formats.manifest import DIGEST_BYTES, Kind, Manifest, digest_bytes, unpack

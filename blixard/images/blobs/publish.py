@@ -7,6 +7,7 @@ from pathlib import Path
 
 import msgspec
 
+from blixard.fileio.sync import sync_directory
 from blixard.images.blobs import manifests
 from blixard.images.blobs.layout import (
     DIRECTORY_MODE,
@@ -14,7 +15,6 @@ from blixard.images.blobs.layout import (
     Layout,
     make_directory,
     set_mark,
-    sync_directory,
 )
 from blixard.images.blobs.repair import mend
 from blixard.images.blobs.stored import StoredImage, describe

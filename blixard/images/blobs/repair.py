@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from blixard.images.blobs.holes import write_all
+from blixard.fileio.sparse import write_all
 from blixard.images.blobs.layout import IMAGE_MODE
 from blixard.images.blobs.verify import Rehash
 

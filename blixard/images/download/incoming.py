@@ -17,10 +17,9 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 
+from blixard.fileio.sparse import data_runs, next_data, write_all
 from blixard.images.blobs import incoming_files
 from blixard.images.blobs.errors import free_bytes, no_space, storage_errors
-from blixard.images.blobs.extents import next_data
-from blixard.images.blobs.holes import data_runs, write_all
 from blixard.images.blobs.layout import Layout
 from blixard.images.blobs.publish import publish
 from blixard.images.blobs.reflink import clone_range

@@ -14,8 +14,9 @@ from array import array
 from collections.abc import Iterator
 from functools import cache
 
+from blixard.fileio.qcow2 import Qcow2Header
 from blixard.images.formats.detect import HEADER_BYTES
-from blixard.images.formats.qcow2 import Qcow2Header, check_contained, parse_header
+from blixard.images.formats.qcow2 import check_contained, validate_header
 from blixard.model.errors import BlixardError
 
 MOST_CLUSTER_BYTES = 1 << 16
@@ -100,11 +101,15 @@ def find_clusters(fd: int, size_bytes: int) -> Clusters | None:
     :raises OSError: on a disk error.
     """
     try:
-        header = parse_header(os.pread(fd, HEADER_BYTES, 0))
+        header = validate_header(os.pread(fd, HEADER_BYTES, 0))
         check_contained(header, size_bytes)  # a raw image may merely begin like a qcow2 image
     except BlixardError:
         return None
-    if 1 << header.cluster_bits > MOST_CLUSTER_BYTES or header.extended_l2 or header.packs_by_zstd:
+    if (
+        1 << header.cluster_bits > MOST_CLUSTER_BYTES
+        or header.extended_l2
+        or header.compression_type
+    ):
         return None
     offsets = set[int]()
     for tables, table in enumerate(_tables(fd, header)):

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import msgspec
 
+from blixard.fileio.qcow2 import MAGIC as QCOW2_MAGIC
 from blixard.images.formats import qcow2
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.image import ImageFormat
@@ -101,7 +102,7 @@ def probe(
         or describes a disk that is empty or too large.
     """
     wanted = parse_declared_format(declared)
-    if header.startswith(qcow2.MAGIC) and not header.startswith(_FOREIGN[0].magic):
+    if header.startswith(QCOW2_MAGIC) and not header.startswith(_FOREIGN[0].magic):
         if wanted is ImageFormat.RAW:
             raise invalid(
                 "format",
@@ -132,16 +133,16 @@ def check_virtual_size(virtual_size: int, max_virtual_size_bytes: int) -> None:
 
 
 def _qcow2_size(header: bytes, size: int) -> int:
-    parsed = qcow2.parse_header(header)
+    parsed = qcow2.validate_header(header)
     qcow2.check_contained(parsed, size)
     # QEMU rounds the size of a qcow2 disk down to a multiple of the sector size.
-    return parsed.virtual_size_bytes // SECTOR_BYTES * SECTOR_BYTES
+    return parsed.size_bytes // SECTOR_BYTES * SECTOR_BYTES
 
 
 def apparent_format(header: bytes) -> str:
     """Return the name of the format that `probe` detects in `header`, or '' for raw."""
     known = (form.name for form in _FOREIGN if header.startswith(form.magic, form.offset))
-    return next(known, ImageFormat.QCOW2.value if header.startswith(qcow2.MAGIC) else "")
+    return next(known, ImageFormat.QCOW2.value if header.startswith(QCOW2_MAGIC) else "")
 
 
 def _refuse_foreign(header: bytes) -> None:

@@ -1,4 +1,4 @@
-"""Parses and validates qcow2 headers of versions 2 and 3.
+"""Decides whether a qcow2 file is acceptable as an image, by validating its header.
 
 Source: QEMU, ``docs/interop/qcow2.txt``; limits from ``block/qcow2.h`` and ``block/qcow2.c``.
 An accepted image refers to no other file, and its tables lie within the file. Table entries are not
@@ -7,17 +7,19 @@ checked here: an entry that points past the end harms only the guest that reads 
 
 from __future__ import annotations
 
-import struct
-
-import msgspec
-
+from blixard.fileio.qcow2 import (
+    COMPRESSION_TYPE,
+    CORRUPT,
+    DIRTY,
+    EXTENDED_L2,
+    EXTERNAL_DATA,
+    MAGIC,
+    V2_HEADER_BYTES,
+    V3_HEADER_BYTES,
+    Qcow2Header,
+    decode_fields,
+)
 from blixard.model.errors import BlixardError, invalid
-
-MAGIC = b"QFI\xfb"
-
-_BASE = struct.Struct(">4sIQIIQIIQQIIQ")  # both versions, 72 bytes
-_EXTENSION = struct.Struct(">QQQII")  # version 3, the next 32 bytes
-_COMPRESSION_TYPE_OFFSET = 104
 
 _CLUSTER_BITS_MIN = 9
 _CLUSTER_BITS_MAX = 21
@@ -28,8 +30,7 @@ _REFCOUNT_TABLE_BYTES_MAX = 8 * 2**20
 _SNAPSHOTS_MAX = 65536
 _SNAPSHOT_ENTRY_BYTES_MIN = 40
 
-_DIRTY, _CORRUPT, _EXTERNAL_DATA, _COMPRESSION_TYPE, _EXTENDED_L2 = (1 << bit for bit in range(5))
-_KNOWN_FEATURES = _DIRTY | _CORRUPT | _EXTERNAL_DATA | _COMPRESSION_TYPE | _EXTENDED_L2
+_KNOWN_FEATURES = DIRTY | CORRUPT | EXTERNAL_DATA | COMPRESSION_TYPE | EXTENDED_L2
 
 _FLATTEN = "make it whole: qemu-img convert -O qcow2 SOURCE TARGET.qcow2"
 _DECRYPT = (
@@ -38,71 +39,34 @@ _DECRYPT = (
 )
 
 
-class Qcow2Header(msgspec.Struct, frozen=True, kw_only=True):
-    """The header fields needed to validate an image. Offsets and lengths are in bytes."""
-
-    version: int
-    cluster_bits: int
-    virtual_size_bytes: int
-    l1_entries: int
-    l1_offset: int
-    refcount_table_offset: int
-    refcount_table_clusters: int
-    snapshots: int
-    snapshots_offset: int
-    extended_l2: bool
-    packs_by_zstd: bool
-
-
-def parse_header(header: bytes) -> Qcow2Header:
-    """Decode the beginning of a qcow2 file.
+def validate_header(header: bytes) -> Qcow2Header:
+    """Decode and validate the beginning of a qcow2 file.
 
     :param header: at least the first 105 bytes, or the whole file when it is shorter.
     :raises BlixardError: INVALID_ARGUMENT, field ``source``, when the image has a backing file,
         an external data file, encryption, features unknown here, a dirty or corrupt mark, or a
         value outside the specification or outside QEMU's limits.
     """
-    if len(header) < _BASE.size:
+    if len(header) < V2_HEADER_BYTES:
         raise _damaged(f"the file ends after {len(header)} bytes, within the header")
-    (
-        magic,
-        version,
-        backing_offset,
-        _backing_length,  # undefined without an offset
-        cluster_bits,
-        virtual_size,
-        crypt_method,
-        l1_entries,
-        l1_offset,
-        refcount_offset,
-        refcount_clusters,
-        snapshots,
-        snapshots_offset,
-    ) = _BASE.unpack_from(header)
+    fields = decode_fields(header)
+    magic, version = fields.magic, fields.version
+    crypt_method, cluster_bits = fields.crypt_method, fields.cluster_bits
     if magic != MAGIC:
         raise _damaged(f"the magic is {magic.hex()!r}, not {MAGIC.hex()!r}")
     if version not in (2, 3):
         raise invalid("source", f"qcow2 version {version}; 2 and 3 are supported: {_FLATTEN}")
-    if backing_offset:
+    if fields.backing_offset:
         raise invalid("source", f"the qcow2 image has a backing file; {_FLATTEN}")
     if crypt_method:
         raise invalid("source", f"the qcow2 image is encrypted (method {crypt_method}); {_DECRYPT}")
     if not _CLUSTER_BITS_MIN <= cluster_bits <= _CLUSTER_BITS_MAX:
         raise _damaged(f"cluster bits {cluster_bits} outside 9 to 21")
-    features = _features(header, cluster_bits) if version == 3 else 0
-    return Qcow2Header(
-        version=version,
-        cluster_bits=cluster_bits,
-        virtual_size_bytes=virtual_size,
-        l1_entries=l1_entries,
-        l1_offset=l1_offset,
-        refcount_table_offset=refcount_offset,
-        refcount_table_clusters=refcount_clusters,
-        snapshots=snapshots,
-        snapshots_offset=snapshots_offset,
-        extended_l2=bool(features & _EXTENDED_L2),
-        packs_by_zstd=bool(features & _COMPRESSION_TYPE),
-    )
+    if version == 3:
+        if len(header) < V3_HEADER_BYTES:
+            raise _damaged(f"the file ends after {len(header)} bytes, within the version 3 header")
+        _check_version_3(fields)
+    return fields
 
 
 def check_contained(header: Qcow2Header, size: int) -> None:
@@ -112,13 +76,13 @@ def check_contained(header: Qcow2Header, size: int) -> None:
     """
     cluster = 1 << header.cluster_bits
     entries_per_l2 = cluster // (16 if header.extended_l2 else 8)
-    l1_needed = -(-header.virtual_size_bytes // (cluster * entries_per_l2))
+    l1_needed = -(-header.size_bytes // (cluster * entries_per_l2))
     l1_bytes = header.l1_entries * 8
     refcount_bytes = header.refcount_table_clusters * cluster
     if header.l1_entries < l1_needed:
         raise _damaged(
             f"an L1 table of {header.l1_entries} entries cannot map "
-            f"{header.virtual_size_bytes} bytes, which take {l1_needed}"
+            f"{header.size_bytes} bytes, which take {l1_needed}"
         )
     if l1_bytes > _L1_TABLE_BYTES_MAX:
         raise _damaged(f"the L1 table of {l1_bytes} bytes is over {_L1_TABLE_BYTES_MAX}")
@@ -136,36 +100,27 @@ def check_contained(header: Qcow2Header, size: int) -> None:
         _check_table("snapshot table", header.snapshots_offset, length, cluster, size)
 
 
-def _features(header: bytes, cluster_bits: int) -> int:
-    """Validate a version 3 header and return its incompatible feature bits."""
-    if len(header) < _BASE.size + _EXTENSION.size:
-        raise _damaged(f"the file ends after {len(header)} bytes, within the version 3 header")
-    incompatible, _, _, refcount_order, length = _EXTENSION.unpack_from(header, _BASE.size)
-    features = int(incompatible)
+def _check_version_3(header: Qcow2Header) -> None:
+    features, refcount_order = header.incompatible_features, header.refcount_order
+    length, cluster_bits = header.header_length, header.cluster_bits
     if unknown := features & ~_KNOWN_FEATURES:
         bits = ", ".join(str(bit) for bit in range(64) if unknown >> bit & 1)
         raise invalid("source", f"the qcow2 image uses unknown features (bits {bits}); {_FLATTEN}")
-    if features & _EXTERNAL_DATA:
+    if features & EXTERNAL_DATA:
         raise invalid("source", f"the qcow2 image keeps its data in another file; {_FLATTEN}")
-    if features & (_DIRTY | _CORRUPT):
-        mark = "corrupt" if features & _CORRUPT else "dirty (not closed cleanly)"
+    if features & (DIRTY | CORRUPT):
+        mark = "corrupt" if features & CORRUPT else "dirty (not closed cleanly)"
         raise invalid(
             "source", f"the qcow2 image is marked {mark}; repair it: qemu-img check -r all SOURCE"
         )
     if refcount_order > _REFCOUNT_ORDER_MAX:
         raise _damaged(f"refcount order {refcount_order} is over {_REFCOUNT_ORDER_MAX}")
-    if length < _BASE.size + _EXTENSION.size or length % 8 or length > 1 << cluster_bits:
+    if length < V3_HEADER_BYTES or length % 8 or length > 1 << cluster_bits:
         raise _damaged(f"header length {length} is not a multiple of 8 from 104 to a cluster")
-    if features & _EXTENDED_L2 and cluster_bits < _CLUSTER_BITS_MIN_EXTENDED_L2:
+    if features & EXTENDED_L2 and cluster_bits < _CLUSTER_BITS_MIN_EXTENDED_L2:
         raise _damaged(f"extended L2 entries with cluster bits {cluster_bits}, under 14")
-    _check_compression(header, features, length)
-    return features
-
-
-def _check_compression(header: bytes, features: int, length: int) -> None:
-    present = length > _COMPRESSION_TYPE_OFFSET and len(header) > _COMPRESSION_TYPE_OFFSET
-    compression = header[_COMPRESSION_TYPE_OFFSET] if present else 0
-    if bool(features & _COMPRESSION_TYPE) != bool(compression):
+    compression = header.compression_type
+    if bool(features & COMPRESSION_TYPE) != bool(compression):
         raise _damaged(f"compression type {compression} contradicts its feature bit")
     if compression > 1:
         raise invalid("source", f"unknown qcow2 compression type {compression}; {_FLATTEN}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import stat
 
-from blixard.images.blobs.extents import data_end, next_data
+from blixard.fileio.sparse import data_end, next_data
 from blixard.images.formats.containers import STORED
 from blixard.images.formats.detect import HEADER_BYTES, MAX_VIRTUAL_SIZE_BYTES, probe
 from blixard.images.importing.prepare import form_of

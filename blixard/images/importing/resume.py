@@ -16,8 +16,9 @@ from pathlib import Path
 
 import msgspec
 
+from blixard.fileio.sync import sync_directory
 from blixard.images.blobs import incoming_files
-from blixard.images.blobs.layout import Layout, sync_directory
+from blixard.images.blobs.layout import Layout
 
 EVERY_BYTES = 256 << 20
 """The interval between saves: the most data that a daemon crash or host failure can lose."""

@@ -18,7 +18,7 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 
-from blixard.images.blobs.holes import BLOCK_BYTES, data_runs, write_all
+from blixard.fileio.sparse import BLOCK_BYTES, data_runs, write_all
 from blixard.images.blobs.writeback import Writeback
 from blixard.images.formats.chunking import Chunker
 from blixard.images.formats.manifest import Kind, Manifest

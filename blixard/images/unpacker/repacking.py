@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from functools import partial
 from typing import IO
 
+from blixard.fileio.sparse import data_runs, write_all
 from blixard.foreign_vms.tar_headers import first_name
-from blixard.images.blobs.holes import data_runs, write_all
 from blixard.images.formats.containers import Form
 from blixard.images.unpacker.decompressing import PIECE_BYTES, damaged, decompressed
 from blixard.model import vm_archive

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import IO, NamedTuple, cast
 
-from blixard.images.blobs.holes import data_runs, write_all
+from blixard.fileio.sparse import data_runs, write_all
 from blixard.images.formats import containers as forms
 from blixard.images.formats.containers import Form
 from blixard.images.unpacker.decompressing import PIECE_BYTES, damaged, decompressed, told_size

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import msgspec
 
+from blixard.fileio.sync import sync_directory
 from blixard.model.audit import AuditChain, AuditEvent
 from blixard.model.errors import BlixardError, Code
 from blixard.security import keyfiles
@@ -117,7 +118,7 @@ class ChainFiles:
         finally:
             os.close(descriptor)
         if not self._size:
-            keyfiles.sync_directory(self._directory)
+            sync_directory(self._directory)
 
     def _publish(self, head: Head) -> None:
         keyfiles.write(_head_path(self._directory, self._name), msgspec.json.encode(head))

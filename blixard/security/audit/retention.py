@@ -12,6 +12,7 @@ from pathlib import Path
 
 import msgspec
 
+from blixard.fileio.sync import sync_directory
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.security import keyfiles
@@ -77,7 +78,7 @@ def _prune(directory: Path, name: str, paths: Sequence[Path], keep_bytes: int) -
     keyfiles.write(_path(directory, name), msgspec.json.encode(start))
     for path in paths[:gone]:
         path.unlink(missing_ok=True)
-    keyfiles.sync_directory(directory)
+    sync_directory(directory)
     _log.warning(
         "removed the oldest audit records: %s up to record %d, hash %s",
         name,

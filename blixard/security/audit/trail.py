@@ -16,6 +16,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from blixard.fileio.sync import sync_directory
 from blixard.model.audit import CHANGES, DENIED, AuditChain, AuditEvent
 from blixard.security import keyfiles
 from blixard.security.audit import files
@@ -57,7 +58,7 @@ class Trail:
         :raises OSError: if files cannot be read or written.
         """
         self.directory.mkdir(mode=0o700, exist_ok=True)
-        keyfiles.sync_directory(self.directory.parent)
+        sync_directory(self.directory.parent)
         keyfiles.sweep(self.directory)
         for chain in (self._changes, self._denied):
             chain.open()

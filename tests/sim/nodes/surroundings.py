@@ -22,6 +22,7 @@ from blixard.consensus.raft import member
 from blixard.consensus.storage import files, lock, log, segment, syncing
 from blixard.consensus.storage.raft import creating, extent, receiving
 from blixard.consensus.storage.raft.identity import Identity
+from blixard.fileio import sync
 from blixard.model.command import FEATURE_LEVEL
 from blixard.model.image import ImageFormat
 from blixard.model.member import MemberRole
@@ -40,7 +41,7 @@ from tests.sim.nodes.watched import WatchedCore
 NUMBERS = range(1, 13)
 SEGMENTS_KEPT = 64
 
-_SYSTEM_USERS = (files, lock, log, segment, syncing, creating, extent, receiving)
+_SYSTEM_USERS = (files, lock, log, segment, sync, syncing, creating, extent, receiving)
 
 
 @contextmanager

@@ -20,12 +20,12 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
+from blixard.fileio.qcow2 import Qcow2Header
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import DiskWriter
 from blixard.hypervisor.disks import bitmap_files, volume_files
 from blixard.hypervisor.disks.checkpoint_names import check_part
 from blixard.hypervisor.disks.overlay import ensure_overlay, grow_overlay, read_header
-from blixard.hypervisor.disks.qcow2 import Qcow2Header
 from blixard.hypervisor.disks.qemu_img import METADATA_BYTES, failed, lent
 from blixard.hypervisor.host.files import fsync_path, make_directory, translate_os_error
 from blixard.hypervisor.host.keyed_queue import uninterrupted

@@ -9,9 +9,9 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.host.files import (
-    fsync_path,
     make_directory,
     remove_directory,
     translate_os_error,
@@ -52,7 +52,7 @@ def prepare(domain: Domain, states: Path) -> None:
         write_private(place, brought.read_bytes())
         brought.unlink()
         # Else a crash could bring the file back, to overwrite newer state.
-        fsync_path(brought.parent)
+        sync_directory(brought.parent)
     except OSError as error:
         raise translate_os_error(error, "putting the TPM's state in place") from error
 

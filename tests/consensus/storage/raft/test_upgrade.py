@@ -27,7 +27,7 @@ from blixard.consensus.core.messages import (
     decode_conf_change,
 )
 from blixard.consensus.core.storage import NO_LIMIT
-from blixard.consensus.storage.files import FILE_MODE, sync_directory, write_all
+from blixard.consensus.storage.files import FILE_MODE, write_all
 from blixard.consensus.storage.log import Log
 from blixard.consensus.storage.raft import upgrade
 from blixard.consensus.storage.raft.creating import create_joiner
@@ -37,6 +37,7 @@ from blixard.consensus.storage.raft.store import RaftStore
 from blixard.consensus.storage.raft.upgrade import upgrade_single_node
 from blixard.consensus.storage.snapshot import Snapshot
 from blixard.consensus.storage.syncing import make_directory
+from blixard.fileio.sync import sync_directory
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.storage.raft.losses import lay_out, quick_directory
 from tests.consensus.storage.raft.samples import failing, flip
