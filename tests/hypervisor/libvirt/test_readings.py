@@ -33,7 +33,8 @@ from blixard.hypervisor.contract.backend import Accelerator
 from blixard.hypervisor.libvirt.backend import LibvirtBackend
 
 async def read(uri, owner, directory, uuid):
-    backend = LibvirtBackend(Accelerator.TCG, owner=owner, uri=uri, directory=pathlib.Path(directory))
+    directory = pathlib.Path(directory)
+    backend = LibvirtBackend(Accelerator.TCG, owner=owner, uri=uri, directory=directory)
     await backend.open()
     async with backend.checkpoint(uuid, chain="killed"):
         os.kill(os.getpid(), 9)

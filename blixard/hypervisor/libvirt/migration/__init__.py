@@ -1,1 +1,1 @@
-"""Live migration (start with `live_calls`) and offline migration (`offline_calls`)."""
+"""Live and offline migration. Start with `outgoing` (the source) and `incoming` (the target)."""
