@@ -7,7 +7,6 @@ disagree with the file. An image is added atomically, and its content never chan
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import stat
 import time
@@ -15,6 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import structlog
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
@@ -25,7 +25,7 @@ from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.layout import Layout, check_sha256, set_mark
 from blixard.images.blobs.leases import Holds
 from blixard.images.blobs.space import Reservation
-from blixard.images.blobs.stored import StoredImage, read, read_all
+from blixard.images.blobs.stored import StoredImage, read
 from blixard.images.blobs.usage import Room
 from blixard.images.blobs.verify import Progress, Step, at_once, last_verified, note, rehashed
 from blixard.images.formats import containers
@@ -40,7 +40,7 @@ from blixard.images.importing.resume import Keeping, Kept
 from blixard.images.importing.upload import Examine, Upload
 from blixard.model.errors import BlixardError, Code, invalid
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class ImageStore:
@@ -224,7 +224,7 @@ class ImageStore:
     async def list(self) -> tuple[StoredImage, ...]:
         """Return all images, ordered by hash. An image with a bad header is logged and omitted."""
         with storage_errors(self.root, "list the images"):
-            return await in_thread(lambda: read_all(self._layout))
+            return await in_thread(lambda: _read_all(self._layout))
 
     async def delete(self, sha256: str) -> bool:
         """Remove an image; return False if the image did not exist.
@@ -408,3 +408,20 @@ def _remove(layout: Layout, path: Path) -> None:
     set_mark(layout.damage_mark(path.name), False)
     layout.verified_stamp(path.name).unlink(missing_ok=True)
     manifests.remove(layout, path.name)
+
+
+def _read_all(layout: Layout) -> tuple[StoredImage, ...]:
+    """Return all images, ordered by hash. An image with a bad header is logged and omitted.
+
+    Blocking; raises OSError.
+    """
+    images = []
+    for path in layout.find_images():
+        try:
+            image = read(layout, path)
+        except BlixardError as error:
+            _log.error("image left out of the list: %s", error)
+            continue
+        if image is not None:
+            images.append(image)
+    return tuple(images)

@@ -75,6 +75,7 @@ def configure(level: Level, form: Literal["text", "json"], stream: TextIO | None
     structlog.configure(
         processors=[
             structlog.stdlib.filter_by_level,
+            structlog.stdlib.PositionalArgumentsFormatter(),
             *shared,
             structlog.stdlib.ProcessorFormatter.wrap_for_formatter,
         ],

@@ -11,6 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from structlog.stdlib import PositionalArgumentsFormatter
+from structlog.testing import capture_logs
 
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.store import ImageStore
@@ -352,16 +354,15 @@ async def test_a_begin_that_fails_gives_its_promise_back(tmp_path: Path) -> None
     await put(store, os.urandom(MIB))
 
 
-async def test_a_damaged_image_is_named_left_out_and_replaced(
-    store: ImageStore, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_a_damaged_image_is_named_left_out_and_replaced(store: ImageStore) -> None:
     sound, damaged = await put(store, b"sound"), await put(store, b"damaged" * 1000)
     os.truncate(store.path(damaged.sha256), 0)
     with pytest.raises(BlixardError, match="is damaged") as caught:
         await store.get(damaged.sha256)
     assert caught.value.code is Code.INTERNAL
-    assert await store.list() == (sound,)
-    assert damaged.sha256 in caplog.text
+    with capture_logs([PositionalArgumentsFormatter()]) as logs:
+        assert await store.list() == (sound,)
+    assert any(damaged.sha256 in entry["event"] for entry in logs)
     assert await put(store, b"damaged" * 1000) == damaged
     assert store.path(damaged.sha256).read_bytes() == b"damaged" * 1000
 

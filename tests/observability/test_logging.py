@@ -50,6 +50,14 @@ def test_json_events_carry_time_level_logger_and_values(stream: io.StringIO) -> 
     }
 
 
+def test_positional_arguments_are_formatted_and_redacted(stream: io.StringIO) -> None:
+    configure("info", "json", stream)
+    structlog.get_logger("blixard").info("domain %s sent %s", "web", TOKEN)
+    (event,) = lines(stream)
+    assert str(event["event"]).startswith("domain web sent ")
+    assert SECRET not in stream.getvalue()
+
+
 @pytest.mark.parametrize("form", ["text", "json"])
 def test_no_secret_reaches_the_stream_by_any_road(
     stream: io.StringIO, form: Literal["text", "json"]

@@ -8,13 +8,13 @@ uses a cached copy, so that a hung QEMU never blocks the observation of any doma
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import Mapping
 from typing import Any
 from xml.etree.ElementTree import fromstring
 
 import libvirt
+import structlog
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Accelerator
@@ -49,7 +49,7 @@ _WRITING_MEMORY = {
     libvirt.VIR_DOMAIN_PAUSED_SNAPSHOT,
 }
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 def mark_of(domain: Any, *, live: bool = False) -> Mark | None:

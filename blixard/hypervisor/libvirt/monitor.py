@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import AsyncIterator, Callable, Iterable
 from functools import partial
 
+import structlog
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import (
@@ -33,7 +33,7 @@ from blixard.hypervisor.libvirt.networks.host import leases
 from blixard.hypervisor.networks.table import NAT_NETWORK, NetworkTable
 from blixard.model.errors import BlixardError, Code
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class DomainMonitor:

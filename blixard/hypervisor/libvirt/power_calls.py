@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import logging
 from functools import partial
+
+import structlog
 
 from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.libvirt.checkpoints.sessions import Readings
@@ -17,7 +18,7 @@ from blixard.model.errors import BlixardError, Code
 PRESS_SECONDS = 5.0
 """Timeout for pressing the power button, which QEMU accepts either immediately or never."""
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class PowerCalls:

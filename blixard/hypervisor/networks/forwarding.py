@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import logging
 import os
 import socket
 from collections.abc import Collection
 from functools import partial
 from typing import NamedTuple
+
+import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.model.forward import Forward
@@ -27,7 +28,7 @@ CONNECT_SECONDS = 10.0
 _PIECE_BYTES = 64 * 1024
 _IDLE_SECONDS, _PROBE_SECONDS = 300, 30  # TCP keepalive timing
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Route(NamedTuple):

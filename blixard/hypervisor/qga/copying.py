@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import logging
 import posixpath
 import re
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager
+
+import structlog
 
 from blixard.hypervisor.contract.agent import GuestFile
 from blixard.hypervisor.host.keyed_queue import uninterrupted
@@ -29,7 +30,7 @@ HASH_SECONDS = 600.0
 
 _SIZE_AND_MODE = re.compile(r"([0-9]{1,18}) ([0-7]{1,5})\s*")
 _SHA256 = re.compile(r"[0-9a-f]{64}")
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 async def write(

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
+
+import structlog
 
 from blixard.hypervisor.contract.agent import OUTPUT_BYTES_MAX, GuestCommand, GuestExit, GuestOutput
 from blixard.hypervisor.host.keyed_queue import uninterrupted
@@ -27,7 +28,7 @@ from blixard.model.errors import BlixardError, Code
 READ_BYTES = 128 * 1024
 CLEAN_SECONDS = 20.0
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 async def run_command(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import os
 from pathlib import Path
 
@@ -14,8 +13,6 @@ from blixard.images.blobs.layout import Layout
 from blixard.images.formats.detect import HEADER_BYTES, MAX_VIRTUAL_SIZE_BYTES, probe
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat, SourceFile
-
-_log = logging.getLogger(__name__)
 
 
 class StoredImage(msgspec.Struct, frozen=True, kw_only=True):
@@ -64,23 +61,6 @@ def describe(
         format=format_facts.format,
         virtual_size_bytes=format_facts.virtual_size_bytes,
     )
-
-
-def read_all(layout: Layout) -> tuple[StoredImage, ...]:
-    """Return all images, ordered by hash. An image with a bad header is logged and omitted.
-
-    Blocking; raises OSError.
-    """
-    images = []
-    for path in layout.find_images():
-        try:
-            image = read(layout, path)
-        except BlixardError as error:
-            _log.error("image left out of the list: %s", error)
-            continue
-        if image is not None:
-            images.append(image)
-    return tuple(images)
 
 
 def read(layout: Layout, path: Path) -> StoredImage | None:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 from collections.abc import Awaitable, Callable
 from enum import Enum
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
+import structlog
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 GROWTH_BYTES = 64 * 2**20
 """How much space an upload of unannounced size reserves at a time."""
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 Examine = Callable[[int], Awaitable[None]]
 """Checks an image, given its descriptor; raises BlixardError to reject the image."""

@@ -6,11 +6,11 @@ can be verified from that point on, and archived records up to that point.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
+import structlog
 
 from blixard.fileio.sync import sync_directory
 from blixard.model.base import Value
@@ -18,7 +18,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.security import keyfiles
 from blixard.security.audit.chain import GENESIS, Broken, Link
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Start(Value, frozen=True):

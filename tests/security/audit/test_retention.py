@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-import logging
 import shutil
 from pathlib import Path
 
 import pytest
+from structlog.stdlib import PositionalArgumentsFormatter
+from structlog.testing import capture_logs
+from structlog.typing import EventDict
 
 from blixard.model.audit import AuditEvent
 from blixard.model.errors import BlixardError, Code
@@ -109,16 +111,18 @@ def test_a_forged_start_is_found(directory: Path) -> None:
     assert caught.value.code is Code.FAILED_PRECONDITION
 
 
-def test_a_broken_file_is_not_removed_in_silence(
-    archive: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+def messages(logs: list[EventDict], level: str) -> str:
+    return "\n".join(entry["event"] for entry in logs if entry["log_level"] == level)
+
+
+def test_a_broken_file_is_not_removed_in_silence(archive: Path) -> None:
     directory = archive.parent / "audit"
     first = paths_of(directory, "c")[0]
     first.write_bytes(first.read_bytes().replace(b"vm/", b"VM/"))
-    with caplog.at_level(logging.ERROR):
+    with capture_logs([PositionalArgumentsFormatter()]) as logs:
         write(directory, 7, 30)
     assert first.exists()
-    assert "cannot remove the oldest audit records of c" in caplog.text
+    assert "cannot remove the oldest audit records of c" in messages(logs, "error")
     assert first.name in verify(directory, "c").problem
 
 
@@ -131,9 +135,9 @@ def test_without_a_limit_nothing_is_removed(tmp_path: Path) -> None:
     assert read_start(tmp_path, "c") == Start()
 
 
-def test_the_removal_is_in_the_log(archive: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_the_removal_is_in_the_log(archive: Path) -> None:
     directory = archive.parent / "audit"
-    with caplog.at_level(logging.WARNING):
+    with capture_logs([PositionalArgumentsFormatter()]) as logs:
         write(directory, 7, 30)
     start = read_start(directory, "c")
-    assert f"c up to record {start.sequence}, hash {start.hash}" in caplog.text
+    assert f"c up to record {start.sequence}, hash {start.hash}" in messages(logs, "warning")

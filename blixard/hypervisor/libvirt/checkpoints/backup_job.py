@@ -13,7 +13,6 @@ Source: https://libvirt.org/formatbackup.html
 from __future__ import annotations
 
 import json
-import logging
 import time
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
@@ -22,6 +21,7 @@ from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
 
 import libvirt
 import libvirt_qemu
+import structlog
 
 from blixard.hypervisor.contract.clone_source import Original
 from blixard.hypervisor.contract.freeze_backoff import FREEZE_FAILED, THAW_FAILED, why_slow
@@ -56,7 +56,7 @@ _HALTED_BY_A_DISK = [libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_IOERRO
 _END_SECONDS = 30.0
 _ASK_AGAIN_SECONDS = 0.05
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Source(NamedTuple):

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from functools import partial
 from pathlib import Path
+
+import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.disks.reader_lock import Turn, Turns
@@ -17,7 +18,7 @@ from blixard.model.errors import BlixardError, Code
 
 SETTLE_AGAIN_SECONDS = 5.0
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Jobs:

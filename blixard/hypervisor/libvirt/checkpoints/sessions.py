@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
+
+import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.contract.backend import Domain
@@ -32,7 +33,7 @@ from blixard.hypervisor.libvirt.connection.dedicated import Apart
 from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Readings:

@@ -7,12 +7,12 @@ therefore shares its connection with no other call.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeVar
 
 import libvirt
+import structlog
 
 from blixard.hypervisor.libvirt.connection.event_loop import ensure_event_loop
 from blixard.hypervisor.libvirt.connection.threads import CallThreads
@@ -20,7 +20,7 @@ from blixard.hypervisor.libvirt.connection.timeouts import answer_of, unavailabl
 
 T = TypeVar("T")
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Apart:

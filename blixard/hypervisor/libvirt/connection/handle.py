@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import logging
 import threading
 from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeVar
 
 import libvirt
+import structlog
 
 from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS
 from blixard.model.errors import BlixardError, Code
 
 T = TypeVar("T")
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Line:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
 from typing import Any, TypeVar
 
 import libvirt
+import structlog
 
 from blixard.hypervisor.libvirt.connection.errors import translate
 from blixard.hypervisor.libvirt.connection.event_loop import ensure_event_loop
@@ -38,7 +38,7 @@ _OLD_MEMORIES = {
 RECONNECT_SECONDS_MIN = 0.1
 RECONNECT_SECONDS_MAX = 5.0
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Connection:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 import libvirt
+import structlog
 
 from blixard.hypervisor.contract.backend import ON, DomainState, Observation
 from blixard.hypervisor.disks.overlay import read_header
@@ -26,7 +26,7 @@ RUNTIME_DIRECTORY = Path("/run/libvirt/qemu")
 
 T = TypeVar("T")
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Host(NamedTuple):

@@ -20,8 +20,6 @@ from blixard.hypervisor.host.files import (
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.errors import BlixardError, Code
 
-"""The system libvirtd's directory for TPM state, with a subdirectory per domain UUID."""
-
 
 def file_of(uuid: str, states: Path) -> Path:
     """Return the path of a domain's persistent TPM 2.0 state, which need not exist."""

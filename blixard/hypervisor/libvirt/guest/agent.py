@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import logging
 import re
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
@@ -20,6 +19,7 @@ from weakref import WeakValueDictionary
 
 import libvirt
 import libvirt_qemu
+import structlog
 
 from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS, translate
 from blixard.hypervisor.libvirt.connection.event_loop import ensure_event_loop
@@ -65,7 +65,7 @@ AWAY = {
 }
 """Error codes for an agent that timed out or disconnected before replying."""
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 def message(command: str, arguments: Mapping[str, Any]) -> str:

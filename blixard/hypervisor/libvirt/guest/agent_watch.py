@@ -8,9 +8,10 @@ agents are polled.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
+
+import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.model.errors import BlixardError
@@ -27,7 +28,7 @@ EAGER_SECONDS = (2.0, 4.0, 8.0, 15.0, 30.0)
 
 REFRESH_SECONDS = 60.0
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Known(NamedTuple):

@@ -8,13 +8,13 @@ queues.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
 from typing import Any, TypeVar
 
 import libvirt
+import structlog
 
 from blixard.hypervisor.host.console import READ_BYTES, OutputBuffer
 from blixard.hypervisor.libvirt.connection.event_loop import ensure_event_loop
@@ -33,7 +33,7 @@ _READABLE = (
     | libvirt.VIR_STREAM_EVENT_HANGUP
 )
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class LibvirtConsole:

@@ -7,8 +7,9 @@ waits for the result, and failures are only logged.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable
+
+import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.qga.link import Refused
@@ -17,7 +18,7 @@ from blixard.model.errors import BlixardError, Code
 PATIENCE_SECONDS = 120.0
 """How long to wait for the agent of a resumed guest to respond."""
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Clocks:

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import logging
 from typing import Any
 
 import libvirt
+import structlog
 
 from blixard.hypervisor.contract.backend import Accelerator
 from blixard.hypervisor.libvirt.connection.errors import is_lost
@@ -17,7 +17,7 @@ _TYPE = {Accelerator.KVM: "kvm", Accelerator.TCG: "qemu"}
 _MIGRATABLE = libvirt.VIR_CONNECT_BASELINE_CPU_MIGRATABLE
 _WHOLE = _MIGRATABLE | libvirt.VIR_CONNECT_BASELINE_CPU_EXPAND_FEATURES
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 def offer(connect: Any, /, *, accelerator: Accelerator) -> HostOffer | None:

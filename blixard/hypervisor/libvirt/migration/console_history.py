@@ -5,11 +5,12 @@ The target stores the files as rotated logs, and the guest continues with a new 
 
 from __future__ import annotations
 
-import logging
 import re
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
+
+import structlog
 
 from blixard.hypervisor.contract.migration import Sockets
 from blixard.hypervisor.disks import offline_stream
@@ -23,7 +24,7 @@ FILES_MAX = 3
 FILE_BYTES_MAX = 2 << 20
 """virtlogd's default limits for rotated files."""
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 def packed(log: Path) -> dict[str, Path]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 import os
 import socket
 from collections.abc import Awaitable, Callable
@@ -11,6 +10,8 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
+
+import structlog
 
 from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.contract.migration import Pace, Sent, Stage
@@ -22,7 +23,7 @@ from blixard.model.errors import BlixardError, Code
 
 T = TypeVar("T")
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Parting:

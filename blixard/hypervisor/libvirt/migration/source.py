@@ -7,13 +7,13 @@ other replies on the migration's connection until the migration ends.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
 import libvirt
+import structlog
 from msgspec.structs import replace
 
 from blixard.aiokit.tasks import spawn
@@ -52,7 +52,7 @@ NO_DOMAIN comes from a target that has given up the migration.
 """
 _GENERAL = {Code.INTERNAL, Code.FAILED_PRECONDITION, Code.NOT_FOUND}
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 def is_aborted(error: libvirt.libvirtError) -> bool:

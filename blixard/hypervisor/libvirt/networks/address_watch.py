@@ -7,9 +7,10 @@ which inotify reports. Changes to the neighbour table come from rtnetlink.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
+
+import structlog
 
 from blixard.aiokit.filewatch import FileWatch
 from blixard.hypervisor.networks.neighbours import NeighbourWatch
@@ -20,7 +21,7 @@ LEASES = Path("/var/lib/libvirt/dnsmasq")
 RETRY_SECONDS_MIN = 0.5
 RETRY_SECONDS_MAX = 60.0
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 Leases = dict[str, tuple[str, ...]]
 

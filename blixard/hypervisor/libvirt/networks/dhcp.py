@@ -11,7 +11,6 @@ that an older version created without the file, until the host reboots.
 
 from __future__ import annotations
 
-import logging
 import os
 import signal
 import threading
@@ -20,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import libvirt
+import structlog
 
 from blixard.hypervisor.host.files import partial_path, translate_os_error
 from blixard.hypervisor.libvirt.connection.errors import is_no_domain, is_no_network, is_wrong_state
@@ -42,7 +42,7 @@ _ADD = libvirt.VIR_NETWORK_UPDATE_COMMAND_ADD_LAST
 _HOSTS = libvirt.VIR_NETWORK_SECTION_IP_DHCP_HOST
 _LIVE = libvirt.VIR_NETWORK_UPDATE_AFFECT_LIVE
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 _turn = threading.Lock()
 
 

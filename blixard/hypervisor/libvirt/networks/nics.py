@@ -6,13 +6,13 @@ virDomainDetachDeviceFlags, virDomainUpdateDeviceFlags, virDomainInterfaceAddres
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
 
 import libvirt
+import structlog
 
 from blixard.hypervisor.contract.backend import Nic
 from blixard.hypervisor.contract.network import USER_NETWORK_ADDRESS
@@ -40,7 +40,7 @@ LINK_DOWN_SECONDS = 1.0
 """Long enough for a busy guest to notice that a NIC's link was down."""
 
 _LIVE = libvirt.VIR_DOMAIN_AFFECT_LIVE
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Addresses(NamedTuple):
