@@ -8,7 +8,9 @@ file access that any process of its user has without capabilities.
 from __future__ import annotations
 
 import ctypes
+import glob
 import os
+import signal
 import sys
 from collections.abc import Iterable
 from enum import IntFlag
@@ -17,7 +19,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 _libc.syscall.restype = ctypes.c_long
 
 # From linux/prctl.h and linux/capability.h. The system call numbers match on all architectures.
-_PR_SET_NO_NEW_PRIVS = 38
+_PR_SET_PDEATHSIG, _PR_SET_NO_NEW_PRIVS = 1, 38
 _CAPABILITY_VERSION_3 = 0x20080522
 _CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
 _CREATE_RULESET_VERSION = 1
@@ -62,20 +64,31 @@ class _CapabilityHeader(ctypes.Structure):
     _fields_ = [("version", ctypes.c_uint32), ("pid", ctypes.c_int)]
 
 
-def confine(writable: str = "") -> bool:
+def die_with_parent(parent: int) -> None:
+    """Have the kernel kill this process when the process `parent` ends. Exit if it has ended."""
+    _call(_libc.prctl, _PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
+    if os.getppid() != parent:
+        os._exit(1)
+
+
+def confine(writable: str = "", *, program: str | None = None) -> bool:
     """Drop all capabilities and restrict file access. Call this before starting any thread.
 
     :param writable: the directory below which files may be changed; '' for none.
+    :param program: the path of a program that may be run. The program inherits the restrictions.
     :returns: whether the Landlock restrictions are in effect.
     :raises OSError: if the capabilities cannot be dropped.
     """
     _call(_libc.prctl, _PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
     header = _CapabilityHeader(_CAPABILITY_VERSION_3, 0)
     _call(_libc.capset, ctypes.byref(header), ctypes.byref((ctypes.c_uint32 * 6)()))
-    return _restrict_files(writable, {*sys.path, sys.prefix, sys.base_prefix, "/usr/lib", "/lib"})
+    readable = {*sys.path, sys.prefix, sys.base_prefix, "/usr/lib", "/lib"}
+    # The kernel also checks the execute right for the dynamic loader.
+    executable = [program, *glob.glob("/lib*/ld-linux*")] if program else []  # noqa: PTH207
+    return _restrict_files(writable, readable, executable)
 
 
-def _restrict_files(writable: str, readable: Iterable[str]) -> bool:
+def _restrict_files(writable: str, readable: Iterable[str], executable: Iterable[str]) -> bool:
     version = _libc.syscall(_CREATE_RULESET, None, 0, _CREATE_RULESET_VERSION)
     if version < 2:  # ABI version 1 forbids moving any file to another directory
         return False
@@ -89,6 +102,8 @@ def _restrict_files(writable: str, readable: Iterable[str]) -> bool:
         for path in readable:
             if os.path.isdir(path):  # noqa: PTH112 - pathlib is not needed for this
                 _allow(ruleset, path, _READ)
+        for path in filter(os.path.isfile, executable):
+            _allow(ruleset, path, Access.EXECUTE | Access.READ_FILE)
         _call(_libc.syscall, _RESTRICT_SELF, ruleset, 0)
     finally:
         os.close(ruleset)
@@ -96,12 +111,12 @@ def _restrict_files(writable: str, readable: Iterable[str]) -> bool:
 
 
 def _allow(ruleset: int, path: str, access: Access) -> None:
-    directory = os.open(path, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
+    fd = os.open(path, os.O_PATH | os.O_CLOEXEC)
     try:
-        rule = _PathBeneath(access, directory)
+        rule = _PathBeneath(access, fd)
         _call(_libc.syscall, _ADD_RULE, ruleset, _RULE_PATH_BENEATH, ctypes.byref(rule), 0)
     finally:
-        os.close(directory)
+        os.close(fd)
 
 
 def _call(function: ctypes._NamedFuncPointer, *arguments: object) -> int:

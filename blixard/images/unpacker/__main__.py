@@ -6,22 +6,19 @@ switches to the sandbox user before reading any of the source file.
 
 from __future__ import annotations
 
-import ctypes
 import encodings.cp437  # for names in zip archives; modules cannot be imported after the switch
 import encodings.utf_8_sig
 import encodings.utf_16  # noqa: F401
 import json
 import os
-import signal
 import sys
 
-from blixard.dataplane.sidecar.confinement import confine
+from blixard.dataplane.sidecar.confinement import confine, die_with_parent
 from blixard.images.formats.containers import Form
+from blixard.images.unpacker import xz
 from blixard.images.unpacker.repacking import write_tar
 from blixard.images.unpacker.searching import Search
 from blixard.model.errors import BlixardError
-
-_PR_SET_PDEATHSIG = 1
 
 
 def main() -> None:
@@ -29,7 +26,7 @@ def main() -> None:
     job = json.loads(sys.argv[1])
     if job["identity"] is not None:
         _become(*job["identity"])
-    confine()
+    confine(program=xz.PROGRAM)
     search = Search(job["target"], limit=job["limit"], declared_raw=job["declared_raw"])
     answer: dict[str, object]
     try:
@@ -54,9 +51,7 @@ def _become(uid: int, gid: int) -> None:
     os.setgroups([])
     os.setresgid(gid, gid, gid)
     os.setresuid(uid, uid, uid)
-    ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)  # setresuid cleared it
-    if os.getppid() != parent:
-        os._exit(1)
+    die_with_parent(parent)  # setresuid has cleared the setting
 
 
 if __name__ == "__main__":

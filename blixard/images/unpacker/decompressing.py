@@ -12,11 +12,13 @@ import struct
 import zlib
 from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
+from functools import partial
+from typing import IO
 
 import zstandard
 
 from blixard.images.formats.containers import Form
-from blixard.images.unpacker import threaded_xz
+from blixard.images.unpacker import xz
 from blixard.model.errors import BlixardError, invalid
 
 PIECE_BYTES = 1 << 20
@@ -28,6 +30,17 @@ _XZ_INDEX_BYTES_MAX = 16 << 20
 
 _Stream = Generator[bytes, None, bytes]
 """Yields one stream's content, and returns the input that was read beyond the stream's end."""
+
+
+def decompress_file(form: Form, file: IO[bytes]) -> Iterator[bytes]:
+    """Yield the content of a file on disk, like `decompressed`, but on several cores for xz."""
+    if form is Form.XZ and xz.is_available():
+        try:
+            yield from xz.decompress(file.fileno(), PIECE_BYTES)
+        except lzma.LZMAError as error:
+            raise damaged(form) from error
+    else:
+        yield from decompressed(form, iter(partial(file.read, PIECE_BYTES), b""))
 
 
 def decompressed(form: Form, pieces: Iterator[bytes]) -> Iterator[bytes]:
@@ -84,8 +97,6 @@ def _stream(form: Form, data: bytes, pieces: Iterator[bytes]) -> _Stream:
         return _gzip(data, pieces)
     if form is Form.ZSTD:
         return _zstd(data, pieces)
-    if form is Form.XZ and threaded_xz.LIBRARY is not None:
-        return threaded_xz.stream(threaded_xz.LIBRARY, data, pieces, PIECE_BYTES)
     return _xz_or_bzip2(form, data, pieces)
 
 

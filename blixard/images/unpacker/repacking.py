@@ -14,7 +14,7 @@ from typing import IO
 from blixard.fileio.sparse import data_runs, write_all
 from blixard.foreign_vms.tar_headers import first_name
 from blixard.images.formats.containers import Form
-from blixard.images.unpacker.decompressing import PIECE_BYTES, damaged, decompressed
+from blixard.images.unpacker.decompressing import PIECE_BYTES, damaged, decompress_file
 from blixard.model import vm_archive
 from blixard.model.errors import invalid
 
@@ -30,7 +30,7 @@ def write_tar(source: IO[bytes], form: Form, target: int, limit: int) -> None:
     :raises BlixardError: INVALID_ARGUMENT if the source is damaged.
     :raises OSError: on a file error; EFBIG if the output exceeds `limit` bytes.
     """
-    pieces = _from_zip(source) if form is Form.ZIP else decompressed(form, _pieces(source))
+    pieces = _from_zip(source) if form is Form.ZIP else decompress_file(form, source)
     offset, start = 0, b""
     for piece in pieces:
         if offset + len(piece) > limit:

@@ -20,7 +20,13 @@ from typing import IO, NamedTuple, cast
 from blixard.fileio.sparse import data_runs, write_all
 from blixard.images.formats import containers as forms
 from blixard.images.formats.containers import Form
-from blixard.images.unpacker.decompressing import PIECE_BYTES, damaged, decompressed, told_size
+from blixard.images.unpacker.decompressing import (
+    PIECE_BYTES,
+    damaged,
+    decompress_file,
+    decompressed,
+    told_size,
+)
 from blixard.model.errors import BlixardError, invalid
 
 LAYERS_MAX = 4
@@ -111,9 +117,11 @@ class Search:
             self._zip(source)
         elif form is Form.TAR:
             self._tar(source, (form,))
-        else:
+        elif form in forms.COMPRESSED:
             size = os.fstat(fd).st_size
             self._check(told_size(form, lambda offset, count: os.pread(fd, count, offset), size))
+            self._look(_Content(decompress_file(form, source), self._limit), None, (form,))
+        else:
             self._look(self._content(source), None, ())
         if self._found is not None:
             return self._found
