@@ -12,7 +12,7 @@ from itertools import product
 
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, Info
 from prometheus_client.core import GaugeMetricFamily, Metric, UnknownMetricFamily
-from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
+from prometheus_client.exposition import generate_latest
 from prometheus_client.process_collector import ProcessCollector
 from prometheus_client.registry import Collector
 
@@ -22,8 +22,6 @@ from blixard.model.vm import VmState
 from blixard.observability.backup_store_metrics import BackupStoreMetrics
 from blixard.observability.schedule_metrics import ScheduleMetrics
 from blixard.observability.standby_metrics import StandbyMetrics
-
-CONTENT_TYPE = CONTENT_TYPE_LATEST
 
 _REQUEST_SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30)
 _MOVE_SECONDS = (1, 2.5, 5, 10, 20, 40, 60, 120, 300, 600, 1800, 3600, 7200)
@@ -135,7 +133,7 @@ class Metrics:
             self.vms.labels(state).set(by_state.get(state, 0))
 
     def render(self) -> bytes:
-        """Return all metrics in the Prometheus text format, of type ``CONTENT_TYPE``."""
+        """Return all metrics in the Prometheus text format."""
         return generate_latest(self.registry)
 
 

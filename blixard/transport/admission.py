@@ -19,7 +19,6 @@ OTHER_CLUSTER = "other_cluster"
 OTHER_INCARNATION = "other_incarnation"
 NO_IDENTITY = "no_identity"
 UNPROVED = "unproved"
-REASONS = (NO_MEMBER, OTHER_CLUSTER, OTHER_INCARNATION, NO_IDENTITY, UNPROVED)
 
 _QUIET_SECONDS = 60.0
 
@@ -31,7 +30,7 @@ class Admission:
     """Checks peers whose certificate was signed by this cluster's CA.
 
     :param admits: returns whether (name, number) is a current member.
-    :param on_refusal: called for each refusal, with one of REASONS.
+    :param on_refusal: called for each refusal, with one of the reasons defined in this module.
     """
 
     def __init__(

@@ -7,7 +7,7 @@ from rpds import HashTrieMap
 
 from blixard.daemon.telemetry.gauges import update_gauges
 from blixard.model.operation import MigrationWay, OperationState, Progress
-from blixard.observability.metrics import CONTENT_TYPE, Metrics
+from blixard.observability.metrics import Metrics
 from blixard.state.cluster import ClusterState
 from tests.support.moves import operation
 
@@ -49,7 +49,6 @@ def test_every_name_is_exposed_with_its_value() -> None:
     assert values[key("blixard_image_bytes")] == 1 << 40
     assert values[key("blixard_cluster_image_bytes")] == 1 << 40
     assert values[key("blixard_process_start_time_seconds")] > 1e9
-    assert CONTENT_TYPE.startswith("text/plain; version=")
 
 
 def test_each_move_is_counted_once_by_the_node_that_has_the_vm() -> None:

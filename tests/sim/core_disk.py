@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from blixard.consensus.core.messages import ConfState, HardState, Snapshot
 from blixard.consensus.core.ready import Ready
-from blixard.consensus.core.storage import MemoryStorage
+from tests.support.raft.log_storage import MemoryStorage
 
 
 class Disk:

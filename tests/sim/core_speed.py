@@ -14,7 +14,7 @@ import time
 from blixard.consensus.core.config import Config
 from blixard.consensus.core.messages import ConfState, Message, Snapshot, SnapshotMeta
 from blixard.consensus.core.node import RawNode
-from blixard.consensus.core.storage import MemoryStorage
+from tests.support.raft.log_storage import MemoryStorage
 
 COMMAND = bytes(300)
 # The log is compacted as a driver would do it, so that memory does not grow into the figures.

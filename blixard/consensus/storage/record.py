@@ -108,11 +108,6 @@ def decode_segment_header(data: bytes) -> SegmentHeader | str:
     return SegmentHeader(salt=salt, first_index=first_index)
 
 
-def encode_record(record: Record, salt: int) -> bytes:
-    """Encode one record for a segment with the given salt."""
-    return encode_records((record.payload,), record.index, record.synced, salt)
-
-
 def encode_records(payloads: Sequence[bytes], first_index: int, synced: int, salt: int) -> bytes:
     """Encode the consecutive records of one write, all with the same ``synced`` value."""
     crc32, pack, pack_head = zlib.crc32, _RECORD.pack, _HEAD.pack

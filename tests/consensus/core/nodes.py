@@ -17,7 +17,7 @@ from blixard.consensus.core.messages import (
 )
 from blixard.consensus.core.node import RawNode
 from blixard.consensus.core.ready import Ready
-from blixard.consensus.core.storage import MemoryStorage
+from tests.support.raft.log_storage import MemoryStorage
 
 
 def storage_of(*voters: int) -> MemoryStorage:

@@ -9,7 +9,8 @@ from hypothesis import strategies as st
 from blixard.consensus.core.errors import Compacted, LogLost, Unavailable
 from blixard.consensus.core.log import RaftLog
 from blixard.consensus.core.messages import Entry, EntryKind, Snapshot, SnapshotMeta
-from blixard.consensus.core.storage import ENTRY_OVERHEAD_BYTES, NO_LIMIT, MemoryStorage
+from blixard.consensus.core.storage import ENTRY_OVERHEAD_BYTES, NO_LIMIT
+from tests.support.raft.log_storage import MemoryStorage
 
 terms = st.lists(st.integers(0, 2), min_size=1, max_size=14)
 

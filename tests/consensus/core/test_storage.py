@@ -18,9 +18,9 @@ from blixard.consensus.core.messages import (
 from blixard.consensus.core.storage import (
     ENTRY_OVERHEAD_BYTES,
     NO_LIMIT,
-    MemoryStorage,
     entries_within,
 )
+from tests.support.raft.log_storage import MemoryStorage
 
 STATE = ConfState(voters=(1, 2, 3))
 

@@ -14,7 +14,7 @@ from blixard.consensus.storage.record import (
     SegmentHeader,
     Verdict,
     decode_segment_header,
-    encode_record,
+    encode_records,
     encode_segment_header,
     scan,
 )
@@ -24,6 +24,11 @@ batches = st.lists(st.lists(st.binary(max_size=60), min_size=1, max_size=4), min
 headers = st.builds(
     SegmentHeader, salt=st.integers(0, 2**32 - 1), first_index=st.integers(1, 2**40)
 )
+
+
+def encode_record(record: Record, salt: int) -> bytes:
+    """Encode one record for a segment with the given salt."""
+    return encode_records((record.payload,), record.index, record.synced, salt)
 
 
 def build(header: SegmentHeader, written: list[list[bytes]]) -> tuple[bytes, list[Record]]:

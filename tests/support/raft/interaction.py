@@ -32,9 +32,10 @@ from blixard.consensus.core.messages import (
 )
 from blixard.consensus.core.node import RawNode
 from blixard.consensus.core.ready import Ready
-from blixard.consensus.core.storage import NO_LIMIT, MemoryStorage
+from blixard.consensus.core.storage import NO_LIMIT
 from blixard.model.errors import BlixardError
 from tests.support.raft.datadriven import Directive
+from tests.support.raft.log_storage import MemoryStorage
 from tests.support.raft.text import (
     ROLES,
     entry_text,

@@ -29,7 +29,6 @@ from blixard.consensus.storage.raft.identity import (
     Identity,
     check_identity,
     read_identity,
-    write_identity,
 )
 from blixard.consensus.storage.raft.layout import ENTRIES, INCOMING, STATES, remove_old, unusable
 from blixard.consensus.storage.raft.log import RaftLog
@@ -267,22 +266,6 @@ class RaftStore:
         `Receiver.finish`. Raises the same errors as `Receiver`.
         """
         return Receiver(self._directory / INCOMING, offer)
-
-    def set_incarnation(self, incarnation: int) -> None:
-        """Durably record that this node belongs to a later incarnation of the cluster.
-
-        Raises FAILED_PRECONDITION if the incarnation is not later, UNAVAILABLE if the disk is full.
-        """
-        if incarnation <= self.identity.incarnation:
-            raise BlixardError(
-                Code.FAILED_PRECONDITION,
-                f"incarnation {incarnation} must be later than {self.identity.incarnation}",
-                field="incarnation",
-            )
-        identity = msgspec.structs.replace(self.identity, incarnation=incarnation)
-        with translated(self._directory):
-            write_identity(self._directory, identity, self._log_id)
-        self.identity = identity
 
     def close(self) -> None:
         """Close the log and unlock the directory. A second call does nothing."""

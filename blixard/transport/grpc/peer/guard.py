@@ -20,7 +20,7 @@ class Guard:
     """Checks each caller's membership and tracks its calls.
 
     :param admits: returns whether (name, number) is a current member.
-    :param on_refusal: called for each refusal, with one of `blixard.transport.admission.REASONS`.
+    :param on_refusal: called for each refusal, with a reason from `blixard.transport.admission`.
     """
 
     def __init__(

@@ -27,7 +27,7 @@ class QuicEngine:
 
     :param credentials: this node's credentials; see `present`.
     :param on_refusal: called for each refused peer, with one of
-        `blixard.transport.quic.engine.refusals.REASONS`.
+        the reasons in `blixard.transport.quic.engine.refusals`.
     """
 
     def __init__(

@@ -13,14 +13,6 @@ UNKNOWN_ALPN = "unknown_alpn"
 UNKNOWN_VERSION = "unknown_version"
 BROKEN_HANDSHAKE = "broken_handshake"
 TOO_MANY = "too_many_handshakes"
-REASONS = (
-    NO_CERTIFICATE,
-    BAD_CERTIFICATE,
-    UNKNOWN_ALPN,
-    UNKNOWN_VERSION,
-    BROKEN_HANDSHAKE,
-    TOO_MANY,
-)
 
 _QUIET_SECONDS = 60.0
 
@@ -30,7 +22,7 @@ _log = structlog.get_logger(__name__)
 class Refusals:
     """Records refused peers.
 
-    :param count: called for each refusal, with one of REASONS.
+    :param count: called for each refusal, with one of the reasons defined in this module.
     """
 
     def __init__(self, count: Callable[[str], None]) -> None:

@@ -9,13 +9,13 @@ import pytest
 
 from blixard.consensus.core.errors import Compacted, SnapshotUnavailable, Unavailable
 from blixard.consensus.core.messages import ConfState, Entry, HardState, SnapshotMeta
-from blixard.consensus.core.storage import ENTRY_OVERHEAD_BYTES, NO_LIMIT, LogStorage, MemoryStorage
+from blixard.consensus.core.storage import ENTRY_OVERHEAD_BYTES, NO_LIMIT, LogStorage
 from blixard.consensus.storage.raft.options import StoreOptions
 from blixard.consensus.storage.raft.record import SEGMENT_START_BYTES
 from blixard.consensus.storage.raft.store import RaftStore
-from blixard.model.errors import BlixardError, Code
 from tests.consensus.storage.raft.model import OPTIONS, VOTERS
 from tests.consensus.storage.raft.samples import entries, everything, put, reopened
+from tests.support.raft.log_storage import MemoryStorage
 
 
 def log_files(root: Path) -> list[Path]:
@@ -261,16 +261,6 @@ def test_a_snapshot_that_does_not_fit_the_log_is_refused(store: RaftStore) -> No
     with pytest.raises(ValueError, match="past the last entry, 9"):
         store.save_snapshot(SnapshotMeta(10, 1, VOTERS), [b"state"])
     assert store.snapshot().meta.index == 5
-
-
-def test_a_later_incarnation_is_durable(store: RaftStore, root: Path) -> None:
-    with pytest.raises(BlixardError, match="incarnation 1 must be later than 1") as caught:
-        store.set_incarnation(1)
-    assert caught.value.code is Code.FAILED_PRECONDITION
-    store.set_incarnation(2)
-    store = reopened(store, root)
-    assert store.identity.incarnation == 2
-    store.close()
 
 
 def test_a_new_log_takes_one_small_file(store: RaftStore, root: Path) -> None:
