@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import threading
 from collections.abc import Sequence
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 from blixard.dataplane.channel.ports import LinkBroken
@@ -109,11 +110,12 @@ class Patched:
                 if base not in self.alike:
                     raise BadPatch(f"it points into image {base[:64]!r}, which was not offered")
                 try:
-                    stored = open_stored(self._root, base)
-                    contents = contents_of(stored.manifest, stored.fileno())
+                    with ExitStack() as on_failure:
+                        stored = on_failure.enter_context(closing(open_stored(self._root, base)))
+                        self._opened[base] = stored, contents_of(stored.manifest, stored.fileno())
+                        on_failure.pop_all()
                 except (BlixardError, OSError) as error:
                     raise self._lost(base, str(error)) from error
-                self._opened[base] = stored, contents
             return self._opened[base][1]
 
     def _check(self, message: m.Patches) -> None:
