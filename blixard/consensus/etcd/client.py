@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping
-from contextlib import aclosing, suppress
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Mapping
+from contextlib import aclosing, contextmanager, suppress
 from typing import Any, TypeVar
 
 import structlog
@@ -85,9 +85,9 @@ class EtcdClient:
         """
         request = m.LeaseKeepAliveRequest(id=lease)
         replies = self._connection.converse("Lease/LeaseKeepAlive", request, seconds=5.0)
-        async with aclosing(replies):
-            reply = await anext(replies)
-        self._answered()
+        with self._track_outage():
+            async with aclosing(replies):
+                reply = await anext(replies)
         if reply.ttl <= 0:
             raise LeaseLost("the lease has ended")
 
@@ -185,13 +185,18 @@ class EtcdClient:
         await self._connection.close()
 
     async def _call(self, method: str, request: Any) -> Any:
+        with self._track_outage():
+            return await self._connection.call(method, request)
+
+    @contextmanager
+    def _track_outage(self) -> Iterator[None]:
+        """Count a call without a response toward `silent_seconds`; a response ends the outage."""
         try:
-            reply = await self._connection.call(method, request)
+            yield
         except Uncertain as error:
             self._failed(error)
             raise
         self._answered()
-        return reply
 
     def _failed(self, error: EtcdError) -> None:
         if not self._failures:
