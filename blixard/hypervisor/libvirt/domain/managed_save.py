@@ -9,7 +9,7 @@ SAVES = Path("/var/lib/libvirt/qemu/save")
 """The system libvirtd's directory for managed save files. libvirt has no call to read one."""
 
 
-def file_of(name: str, saves: Path) -> Path:
+def file_of(name: str, saves: Path = SAVES) -> Path:
     """Return the path of the named domain's managed save file, which need not exist."""
     return saves / f"{name}.save"
 
