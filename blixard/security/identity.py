@@ -111,6 +111,6 @@ def from_member(name: str) -> Principal:
     return Principal(kind="node", name=name, role=Role.ADMIN)
 
 
-def local(name: str = "blixardd") -> Principal:
+def local() -> Principal:
     """Return the principal for this daemon when it acts on its own behalf."""
-    return Principal(kind="local", name=name, role=Role.ADMIN)
+    return Principal(kind="local", name="blixardd", role=Role.ADMIN)

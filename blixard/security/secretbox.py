@@ -107,9 +107,7 @@ def _derive(root: bytes, purpose: bytes) -> bytes:
     return HKDF(algorithm=hashes.SHA256(), length=_KEY_BYTES, salt=None, info=info).derive(root)
 
 
-def open_box(
-    directory: Path, *, needed: frozenset[str], random: Callable[[int], bytes] = os.urandom
-) -> SecretBox:
+def open_box(directory: Path, *, needed: frozenset[str]) -> SecretBox:
     """Load a node's `SecretBox`, creating its key if needed. Blocking; one caller at a time.
 
     :param directory: holds the key file. Created with mode 0700 if missing.
@@ -120,7 +118,7 @@ def open_box(
     """
     path = directory / KEY_FILE
     try:
-        box = SecretBox(_root_key(path, create=not needed, random=random), random=random)
+        box = SecretBox(_root_key(path, create=not needed))
     except OSError as error:
         raise BlixardError(
             Code.UNAVAILABLE, f"{path}: cannot keep the key of secrets there: {error}"
@@ -155,7 +153,7 @@ def find_box(paths: Iterable[Path], key_id: str) -> SecretBox | None:
     return None
 
 
-def _root_key(path: Path, *, create: bool, random: Callable[[int], bytes]) -> bytes:
+def _root_key(path: Path, *, create: bool) -> bytes:
     try:
         return _parse(path, keyfiles.read_private(path))
     except FileNotFoundError as error:
@@ -167,7 +165,7 @@ def _root_key(path: Path, *, create: bool, random: Callable[[int], bytes]) -> by
             ) from error
     path.parent.mkdir(mode=0o700, exist_ok=True)
     keyfiles.sweep(path.parent)
-    root = random(_KEY_BYTES)
+    root = os.urandom(_KEY_BYTES)
     keyfiles.write(path, f"{_HEADER} {base64.b64encode(root).decode()}\n".encode())
     return root
 

@@ -13,9 +13,11 @@ from hypothesis import strategies as st
 
 from blixard.fileio.qcow2 import parse_header
 from blixard.hypervisor.contract.backend import Overlay
-from blixard.hypervisor.disks.overlay import QEMU_IMG, ensure_overlay, grow_overlay, read_header
+from blixard.hypervisor.disks.overlay import ensure_overlay, grow_overlay, read_header
+from blixard.hypervisor.disks.qemu_img import QEMU_IMG
 from blixard.model.errors import BlixardError, Code
-from blixard.security.sandbox import Sandbox, image_sandbox
+from blixard.security.sandbox import image_sandbox
+from tests.support.qemu_img import replace_qemu_img
 
 needs_qemu_img = pytest.mark.skipif(
     shutil.which(QEMU_IMG) is None, reason=f"{QEMU_IMG} is not installed"
@@ -46,9 +48,9 @@ def qcow2(path: Path, *arguments: str) -> Path:
     return path
 
 
-async def refused(overlay: Overlay, **options) -> BlixardError:
+async def refused(overlay: Overlay) -> BlixardError:
     with pytest.raises(BlixardError) as caught:
-        await ensure_overlay(overlay, **options)
+        await ensure_overlay(overlay)
     return caught.value
 
 
@@ -206,7 +208,8 @@ async def test_a_file_that_is_no_disk_is_not_overwritten(overlay: Overlay):
 async def test_a_failing_qemu_img_leaves_nothing(
     overlay: Overlay, tmp_path: Path, body: str, code: str
 ):
-    error = await refused(overlay, program=program(tmp_path, body), sandbox=Sandbox(None))
+    with replace_qemu_img(program(tmp_path, body)):
+        error = await refused(overlay)
     assert error.code.value.startswith(code)
     assert files(overlay) == []
 
@@ -215,8 +218,8 @@ async def test_a_hanging_qemu_img_is_killed(overlay: Overlay, tmp_path: Path):
     pid_file = tmp_path / "pid"
     hanging = program(tmp_path, f'echo $$ > "{pid_file}"\nexec sleep 600')
     for seconds in (1, 10, 60):  # a busy machine may take longer to start it
-        none = Sandbox(None)
-        error = await refused(overlay, program=hanging, sandbox=none, timeout_seconds=seconds)
+        with replace_qemu_img(hanging, seconds):
+            error = await refused(overlay)
         assert error.code is Code.UNAVAILABLE
         if pid_file.exists() and pid_file.read_text().strip():
             break
@@ -227,18 +230,20 @@ async def test_a_hanging_qemu_img_is_killed(overlay: Overlay, tmp_path: Path):
 async def test_cancelling_kills_qemu_img_and_cleans_up(overlay: Overlay, tmp_path: Path):
     pid_file = tmp_path / "pid"
     hanging = program(tmp_path, f'echo $$ > "{pid_file}"\nexec sleep 600')
-    async with asyncio.TaskGroup() as group:
-        making = group.create_task(ensure_overlay(overlay, program=hanging, sandbox=Sandbox(None)))
-        async with asyncio.timeout(60):
-            while not (pid_file.exists() and pid_file.read_text().strip()):
-                await asyncio.sleep(0.01)
-        making.cancel()
+    with replace_qemu_img(hanging):
+        async with asyncio.TaskGroup() as group:
+            making = group.create_task(ensure_overlay(overlay))
+            async with asyncio.timeout(60):
+                while not (pid_file.exists() and pid_file.read_text().strip()):
+                    await asyncio.sleep(0.01)
+            making.cancel()
     assert not Path(f"/proc/{pid_file.read_text().strip()}").exists()
     assert files(overlay) == []
 
 
 async def test_qemu_img_must_be_installed(overlay: Overlay):
-    error = await refused(overlay, program="/nonexistent/qemu-img")
+    with replace_qemu_img("/nonexistent/qemu-img"):
+        error = await refused(overlay)
     assert error.code is Code.FAILED_PRECONDITION
     assert "not installed" in error.message
 
@@ -297,7 +302,8 @@ async def test_the_base_is_not_opened(overlay: Overlay, tmp_path: Path):
     trace = tmp_path / "trace"
     strace = f"export PATH=/usr/bin:/bin; exec strace -f -e trace=open,openat -o {trace}"
     traced = program(tmp_path, f'{strace} qemu-img "$@"')
-    assert await ensure_overlay(overlay, program=traced, sandbox=Sandbox(None))
+    with replace_qemu_img(traced):
+        assert await ensure_overlay(overlay)
     opened = trace.read_text()
     assert "/dev/fd/" in opened
     assert "base, with" not in opened

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from blixard.hypervisor.disks.overlay import QEMU_IMG
+from blixard.hypervisor.disks.qemu_img import QEMU_IMG
 from blixard.hypervisor.disks.volume_files import (
     create_volume,
     remove_volume,
@@ -19,20 +19,20 @@ from blixard.hypervisor.disks.volume_files import (
     volume_size,
 )
 from blixard.model.errors import BlixardError, Code
-from blixard.security.sandbox import Sandbox
+from tests.support.qemu_img import replace_qemu_img
 
 needs_qemu_img = pytest.mark.skipif(
     shutil.which(QEMU_IMG) is None, reason=f"{QEMU_IMG} is not installed"
 )
 MIB = 1 << 20
-OWN_USER = Sandbox(None)  # another could not run a program below tmp_path
 MAKE = """
 import asyncio, sys
 from pathlib import Path
 from blixard.security.sandbox import Sandbox
+from blixard.hypervisor.disks import qemu_img
 from blixard.hypervisor.disks.volume_files import create_volume
-path, program = Path(sys.argv[1]), sys.argv[2]
-asyncio.run(create_volume(path, 8 << 20, program=program, sandbox=Sandbox(None)))
+qemu_img.QEMU_IMG, qemu_img.image_sandbox = sys.argv[2], lambda: Sandbox(None)
+asyncio.run(create_volume(Path(sys.argv[1]), 8 << 20))
 """
 
 
@@ -83,14 +83,8 @@ async def test_a_creation_that_fails_leaves_nothing(
     tmp_path: Path, body: str, code: str, seconds: float
 ):
     path = tmp_path / "volumes" / "data.qcow2"
-    with pytest.raises(BlixardError) as caught:
-        await create_volume(
-            path,
-            MIB,
-            program=program(tmp_path, body),
-            timeout_seconds=seconds,
-            sandbox=OWN_USER,
-        )
+    with replace_qemu_img(program(tmp_path, body), seconds), pytest.raises(BlixardError) as caught:
+        await create_volume(path, MIB)
     assert caught.value.code.name.endswith(code)
     assert names(path) == []
 
@@ -99,12 +93,12 @@ async def test_a_creation_that_is_cancelled_leaves_nothing(tmp_path: Path):
     path, begun = tmp_path / "volumes" / "data.qcow2", tmp_path / "begun"
     subprocess.run(("mkfifo", begun), check=True)
     body = f'echo half >"$file"; echo >"{begun}"; exec sleep 60'
-    async with asyncio.TaskGroup() as group:
-        work = create_volume(path, MIB, program=program(tmp_path, body), sandbox=OWN_USER)
-        making = group.create_task(work)
-        await asyncio.to_thread(begun.read_bytes)
-        assert names(path) == ["data.qcow2.partial"]
-        making.cancel()
+    with replace_qemu_img(program(tmp_path, body)):
+        async with asyncio.TaskGroup() as group:
+            making = group.create_task(create_volume(path, MIB))
+            await asyncio.to_thread(begun.read_bytes)
+            assert names(path) == ["data.qcow2.partial"]
+            making.cancel()
     assert making.cancelled()
     assert names(path) == []
 

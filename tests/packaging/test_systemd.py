@@ -84,13 +84,14 @@ SANDBOXED = """
 import asyncio, os, sys
 from pathlib import Path
 from blixard.security.sandbox import Identity, Limits, Sandbox
-from blixard.hypervisor.disks.qemu_img import create_qcow2, resize_qcow2
+from blixard.hypervisor.disks import qemu_img
 
 async def main(directory):
     sandbox = Sandbox(Identity(65404, 65404))
     disk = Path(directory) / "disk.qcow2"
-    await create_qcow2(disk, 1 << 20, sandbox=sandbox)
-    await resize_qcow2(disk, 2 << 20, sandbox=sandbox)
+    qemu_img.image_sandbox = lambda: sandbox
+    await qemu_img.create_qcow2(disk, 1 << 20)
+    await qemu_img.resize_qcow2(disk, 2 << 20)
     assert disk.stat().st_uid == 0
     try:
         await sandbox.run("sleep", ("600.5",), limits=Limits(wall_seconds=0.3))

@@ -71,7 +71,7 @@ class Connection:
         """The endpoint currently in use."""
         return self._access.endpoints[self._at]
 
-    async def call(self, method: str, request: Any, *, seconds: float = _CALL_SECONDS) -> Any:
+    async def call(self, method: str, request: Any) -> Any:
         """Make one unary call. If the endpoint does not respond, the next call uses another."""
         while True:
             token = await self._signed_in()
@@ -82,7 +82,7 @@ class Connection:
                 response_deserializer=REPLIES[method].FromString,
             )
             try:
-                return await stub(request, timeout=seconds, metadata=_metadata(token))
+                return await stub(request, timeout=_CALL_SECONDS, metadata=_metadata(token))
             except grpc.aio.AioRpcError as error:
                 if not self._signed_out(error, token):
                     raise self._failure(error, at) from error

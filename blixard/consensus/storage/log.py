@@ -22,8 +22,6 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-import structlog
-
 from blixard.consensus.storage.files import (
     StorageError,
     full_error,
@@ -51,8 +49,6 @@ ZEROED_BATCH_BYTES_MAX = 64 * 1024
 
 Visitor = Callable[[Segment, int, Record], None]
 """Called with a record's segment, its offset in that segment, and the record."""
-
-_log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, slots=True)

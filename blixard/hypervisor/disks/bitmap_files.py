@@ -18,7 +18,7 @@ from pathlib import Path
 from blixard.fileio.qcow2 import HEADER_READ_BYTES, bitmap_directory
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES
 from blixard.hypervisor.disks.checkpoint_names import chain_of
-from blixard.hypervisor.disks.qemu_img import QEMU_IMG, TIMEOUT_SECONDS, lent, lone_qcow2, run_on
+from blixard.hypervisor.disks.qemu_img import lent, lone_qcow2, run_on
 from blixard.hypervisor.host.files import fsync_path, translate_os_error
 from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import image_sandbox
@@ -77,8 +77,7 @@ async def drop(path: Path, which: Which) -> None:
 
 
 async def _change(path: Path, name: str, *options: str) -> None:
-    sandbox = image_sandbox()
-    async with lent(path, sandbox) as fd:
+    async with lent(path, image_sandbox()) as fd:
         arguments = ("bitmap", *options, "--", lone_qcow2(fd), name)
-        await run_on(path, fd, arguments, sandbox, QEMU_IMG, TIMEOUT_SECONDS)
+        await run_on(path, fd, arguments)
     await asyncio.to_thread(fsync_path, path)

@@ -28,7 +28,6 @@ SLICE_BYTES = 4 << 20
 _BUFFER_BYTES = 1 << 20
 _LENGTH = struct.Struct(">Q")
 _RUN = struct.Struct(">QQ")  # offset and length of data; length 0 ends the file
-_MIB = 1 << 20
 
 Going = Callable[[int, int], bool]
 """Progress callback, given the bytes done and the total. False cancels the transfer."""

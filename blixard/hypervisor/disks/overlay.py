@@ -15,24 +15,15 @@ from blixard.fileio.qcow2 import HEADER_READ_BYTES, Qcow2Header, parse_header
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.disks import saved_memory
 from blixard.hypervisor.disks.qemu_img import (
-    QEMU_IMG,
-    TIMEOUT_SECONDS,
     create_qcow2,
     resize_qcow2,
     write_qcow2,
 )
 from blixard.hypervisor.host.files import commit_partial, fsync_path, partial_path
 from blixard.model.errors import BlixardError, Code
-from blixard.security.sandbox import Sandbox
 
 
-async def ensure_overlay(
-    overlay: Overlay,
-    *,
-    program: str = QEMU_IMG,
-    timeout_seconds: float = TIMEOUT_SECONDS,
-    sandbox: Sandbox | None = None,
-) -> bool:
+async def ensure_overlay(overlay: Overlay) -> bool:
     """Create the overlay unless it exists. Return True if it was created.
 
     The file appears atomically, is readable only by its owner, and is durable on return. An
@@ -49,14 +40,7 @@ async def ensure_overlay(
     try:
         # -u: do not open the base. It is untrusted, and check_base has already checked it.
         base = ("-u", "-F", overlay.base_format, "-b", overlay.base_path)
-        await create_qcow2(
-            partial,
-            overlay.size_bytes,
-            *base,
-            program=program,
-            timeout_seconds=timeout_seconds,
-            sandbox=sandbox,
-        )
+        await create_qcow2(partial, overlay.size_bytes, *base)
         await asyncio.to_thread(commit_partial, path)
     except BaseException:
         await asyncio.to_thread(partial.unlink, missing_ok=True)
@@ -73,14 +57,7 @@ def inspect_overlay(overlay: Overlay) -> bool:
     return existing is not None
 
 
-async def grow_overlay(
-    path: Path,
-    size_bytes: int,
-    *,
-    program: str = QEMU_IMG,
-    timeout_seconds: float = TIMEOUT_SECONDS,
-    sandbox: Sandbox | None = None,
-) -> None:
+async def grow_overlay(path: Path, size_bytes: int) -> None:
     """Durably grow the overlay of a stopped guest to `size_bytes`.
 
     QEMU enlarges its tables first and writes the size into the header last, so whatever ends it
@@ -90,10 +67,8 @@ async def grow_overlay(
     time or another process uses the image.
     """
     if commands := await asyncio.to_thread(saved_memory.erase_commands, path):
-        await write_qcow2(path, commands, sandbox=sandbox)
-    await resize_qcow2(
-        path, size_bytes, program=program, timeout_seconds=timeout_seconds, sandbox=sandbox
-    )
+        await write_qcow2(path, commands)
+    await resize_qcow2(path, size_bytes)
     await asyncio.to_thread(fsync_path, path)
 
 

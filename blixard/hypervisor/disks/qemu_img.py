@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import json
+import math
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -29,14 +30,7 @@ _MESSAGE_CHARACTERS = 500
 _LOCKED = "Is another process using the image"
 
 
-async def create_qcow2(
-    path: Path,
-    size_bytes: int,
-    *options: str,
-    program: str = QEMU_IMG,
-    timeout_seconds: float = TIMEOUT_SECONDS,
-    sandbox: Sandbox | None = None,
-) -> None:
+async def create_qcow2(path: Path, size_bytes: int, *options: str) -> None:
     """Create an image that only its owner can access, replacing any existing file.
 
     :param options: arguments for ``qemu-img create``. With a base image, include ``-u``, because
@@ -44,46 +38,35 @@ async def create_qcow2(
     :raises BlixardError: as `run_on`.
     :raises OSError: if the file cannot be created.
     """
-    sandbox = sandbox or image_sandbox()
     await in_thread(lambda: _make_empty(path))
-    async with lent(path, sandbox) as fd:
+    async with lent(path, image_sandbox()) as fd:
         arguments = ("create", "-q", "-f", "qcow2", *options, fd_path(fd), str(size_bytes))
-        await run_on(path, fd, arguments, sandbox, program, timeout_seconds)
+        await run_on(path, fd, arguments)
 
 
 async def create_qcow2_in(fd: int, path: Path, size_bytes: int) -> None:
     """Create an image in a new, open file. The sandbox user owns the file afterwards."""
-    sandbox = image_sandbox()
-    await in_thread(lambda: _lend(fd, sandbox))
+    await in_thread(lambda: _lend(fd, image_sandbox()))
     arguments = ("create", "-q", "-f", "qcow2", fd_path(fd), str(size_bytes))
-    await run_on(path, fd, arguments, sandbox, QEMU_IMG, TIMEOUT_SECONDS)
+    await run_on(path, fd, arguments)
 
 
-async def resize_qcow2(
-    path: Path,
-    size_bytes: int,
-    *,
-    program: str = QEMU_IMG,
-    timeout_seconds: float = TIMEOUT_SECONDS,
-    sandbox: Sandbox | None = None,
-) -> None:
+async def resize_qcow2(path: Path, size_bytes: int) -> None:
     """Grow an image without opening any file that its header names.
 
     :raises BlixardError: as `run_on`, and as `lent`.
     """
-    sandbox = sandbox or image_sandbox()
-    async with lent(path, sandbox) as fd:
+    async with lent(path, image_sandbox()) as fd:
         arguments = ("resize", "-q", lone_qcow2(fd), str(size_bytes))
-        await run_on(path, fd, arguments, sandbox, program, timeout_seconds)
+        await run_on(path, fd, arguments)
 
 
-async def write_qcow2(path: Path, commands: list[str], *, sandbox: Sandbox | None = None) -> None:
+async def write_qcow2(path: Path, commands: list[str]) -> None:
     """Run qemu-io commands that write at most 16 MiB each, without opening backing files.
 
     :raises BlixardError: as `run_on`, and as `lent`.
     """
-    sandbox = sandbox or image_sandbox()
-    async with lent(path, sandbox) as fd:
+    async with lent(path, image_sandbox()) as fd:
         for first in range(0, len(commands), _COMMANDS_PER_RUN):
             batch = commands[first : first + _COMMANDS_PER_RUN]
             arguments = (
@@ -92,27 +75,18 @@ async def write_qcow2(path: Path, commands: list[str], *, sandbox: Sandbox | Non
                 "writeback",
                 lone_qcow2(fd),
             )
-            await run_on(path, fd, arguments, sandbox, "qemu-io", TIMEOUT_SECONDS)
+            await run_on(path, fd, arguments, program="qemu-io")
 
 
-async def rebase_qcow2(
-    path: Path,
-    base_path: str,
-    base_format: str,
-    *,
-    program: str = QEMU_IMG,
-    timeout_seconds: float = TIMEOUT_SECONDS,
-    sandbox: Sandbox | None = None,
-) -> None:
+async def rebase_qcow2(path: Path, base_path: str, base_format: str) -> None:
     """Update the path of the base image in an image's header, without opening the base.
 
     Raises as `run_on`.
     """
-    sandbox = sandbox or image_sandbox()
-    async with lent(path, sandbox) as fd:
+    async with lent(path, image_sandbox()) as fd:
         base = ("-u", "-F", base_format, "-b", base_path)
         arguments = ("rebase", "-q", "-f", "qcow2", *base, fd_path(fd))
-        await run_on(path, fd, arguments, sandbox, program, timeout_seconds)
+        await run_on(path, fd, arguments)
 
 
 def _make_empty(path: Path) -> None:
@@ -166,26 +140,20 @@ def lone_qcow2(fd: int) -> str:
     return "json:" + json.dumps({"driver": "qcow2", "backing": None, "file": file})
 
 
-async def run_on(
-    path: Path,
-    fd: int,
-    arguments: tuple[str, ...],
-    sandbox: Sandbox,
-    program: str,
-    timeout_seconds: float,
-) -> None:
-    """Run qemu-img with one descriptor.
+async def run_on(path: Path, fd: int, arguments: tuple[str, ...], *, program: str = "") -> None:
+    """Run qemu-img, or another `program` of QEMU, in the sandbox with one descriptor.
 
     Raises FAILED_PRECONDITION when it fails or is not installed, RESOURCE_EXHAUSTED when the disk
     is full, UNAVAILABLE when it did not finish in time or another process uses the file.
     """
+    program, timeout_seconds = program or QEMU_IMG, TIMEOUT_SECONDS
     limits = Limits(
         wall_seconds=timeout_seconds,
-        cpu_seconds=int(TIMEOUT_SECONDS),
+        cpu_seconds=math.ceil(timeout_seconds),
         file_bytes=os.fstat(fd).st_size + METADATA_BYTES,
     )
     try:
-        ended = await sandbox.run(program, arguments, fds=(fd,), limits=limits)
+        ended = await image_sandbox().run(program, arguments, fds=(fd,), limits=limits)
     except FileNotFoundError as error:
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"{error.args[-1]} is not installed on this host"

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.disks.overlay import read_header
-from blixard.hypervisor.disks.qemu_img import QEMU_IMG, TIMEOUT_SECONDS, create_qcow2
+from blixard.hypervisor.disks.qemu_img import create_qcow2
 from blixard.hypervisor.host.files import (
     commit_partial,
     make_directory,
@@ -16,17 +16,9 @@ from blixard.hypervisor.host.files import (
     translate_os_error,
 )
 from blixard.model.errors import BlixardError, Code
-from blixard.security.sandbox import Sandbox
 
 
-async def create_volume(
-    path: Path,
-    size_bytes: int,
-    *,
-    program: str = QEMU_IMG,
-    timeout_seconds: float = TIMEOUT_SECONDS,
-    sandbox: Sandbox | None = None,
-) -> None:
+async def create_volume(path: Path, size_bytes: int) -> None:
     """Create a sparse volume in which only the tables are allocated.
 
     See blixard.hypervisor.contract.volumes.
@@ -39,13 +31,7 @@ async def create_volume(
         if await asyncio.to_thread(os.path.lexists, path):
             return
         try:
-            await create_qcow2(
-                partial,
-                size_bytes,
-                program=program,
-                timeout_seconds=timeout_seconds,
-                sandbox=sandbox,
-            )
+            await create_qcow2(partial, size_bytes)
             await asyncio.to_thread(commit_partial, path)
         except BaseException:
             await asyncio.to_thread(partial.unlink, missing_ok=True)

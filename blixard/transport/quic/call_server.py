@@ -62,13 +62,11 @@ class CallServer:
         *,
         observer: Observer = unobserved,
         limits: Limits | None = None,
-        wire: str = WIRE,
     ) -> None:
         self._dispatcher = dispatcher
         self._admit = admit
         self._observer = observer
         self._limits = limits or Limits()
-        self._wire = wire
         self._crew = Crew(_failed)
         self._allowances: WeakValueDictionary[int, Allowance] = WeakValueDictionary()
 
@@ -105,7 +103,7 @@ class CallServer:
         try:
             head = await self._head(flow)
             row = BY_KEY.get(head.method)
-            with observed(self._observer, self._wire, UNKNOWN if row is None else row.key):
+            with observed(self._observer, WIRE, UNKNOWN if row is None else row.key):
                 origin = identify(head)
                 method = find_method(head.method)
                 if ALPNS[method.service] != alpn:
@@ -115,7 +113,7 @@ class CallServer:
         except BlixardError as error:
             flow.end(framing.failure(error))
         except ConnectionError:
-            _log.info("cut off a caller that has stopped reading", wire=self._wire)
+            _log.info("cut off a caller that has stopped reading", wire=WIRE)
         except Exception:
             _log.exception("serving a call over QUIC failed on a defect")
             message = "the call failed inside the daemon: its log says more"
@@ -142,7 +140,7 @@ class CallServer:
             principal=origin.principal,
             asked=origin.asked,
             address=origin.address,
-            wire=self._wire,
+            wire=WIRE,
             request_id=head.request_id,
             caller=head.caller,
             deadline=deadline_after(head.seconds),
@@ -154,7 +152,7 @@ class CallServer:
         try:
             return framing.head_of(await self._owed(flow, Frame.HEAD))
         except BlixardError as error:
-            self._observer(self._wire, UNKNOWN, error.code.value, 0.0)
+            self._observer(WIRE, UNKNOWN, error.code.value, 0.0)
             raise
 
     async def _owed(self, flow: Flow, kind: Frame) -> bytes:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
@@ -11,9 +10,9 @@ _NAMES = ("virtqemud-sock", "libvirt-sock")
 """The modular QEMU daemon takes precedence over the monolithic daemon."""
 
 
-def socket_of(uri: str, exists: Callable[[str], bool] = lambda path: Path(path).exists()) -> str:
+def socket_of(uri: str) -> str:
     """Return the path of the Unix socket for `uri`."""
     if named := parse_qs(urlsplit(uri).query).get("socket"):
         return named[0]
     paths = [f"{_DIRECTORY}/{name}" for name in _NAMES]
-    return next(filter(exists, paths), paths[-1])
+    return next((path for path in paths if Path(path).exists()), paths[-1])

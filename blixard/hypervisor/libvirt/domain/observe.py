@@ -180,15 +180,15 @@ def _told(domain: Any, what: str, ask: Callable[[], T], otherwise: T) -> T:
         return otherwise
 
 
-def qemu_pid(definition: Definition, runtime: Path = RUNTIME_DIRECTORY) -> int | None:
+def qemu_pid(definition: Definition) -> int | None:
     """Return the pid of the domain's QEMU process; None if it cannot be verified."""
-    return pid_of(definition.name, definition.uuid, runtime)
+    return pid_of(definition.name, definition.uuid)
 
 
-def pid_of(name: str, uuid: str, runtime: Path = RUNTIME_DIRECTORY) -> int | None:
+def pid_of(name: str, uuid: str) -> int | None:
     """Return the pid like `qemu_pid`, for a domain whose definition cannot be read."""
     try:
-        pid = int((runtime / f"{name}.pid").read_text())
+        pid = int((RUNTIME_DIRECTORY / f"{name}.pid").read_text())
         command = Path(f"/proc/{pid}/cmdline").read_bytes()
     except (OSError, ValueError):
         return None  # the process just exited, or this libvirt keeps the file elsewhere

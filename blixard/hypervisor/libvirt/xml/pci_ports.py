@@ -15,13 +15,13 @@ SPARE_PORTS = 8
 _TAKES_A_PORT = frozenset({"disk", "interface", "channel", "memballoon", "rng"})
 
 
-def add_hotplug_ports(devices: Element, count: int = SPARE_PORTS) -> None:
-    """Add a root port for each of the domain's devices, plus `count` spare ports.
+def add_hotplug_ports(devices: Element) -> None:
+    """Add a root port for each of the domain's devices, plus SPARE_PORTS spare ports.
 
     Call this after all devices have been added. libvirt assigns the devices to the first ports.
     """
     used = sum(
         device.tag in _TAKES_A_PORT and device.get("device") != "cdrom" for device in devices
     )
-    for index in range(1, used + count + 1):  # index 0 is the root complex itself
+    for index in range(1, used + SPARE_PORTS + 1):  # index 0 is the root complex itself
         SubElement(devices, "controller", type="pci", index=str(index), model="pcie-root-port")
