@@ -1,4 +1,4 @@
-"""Starts background tasks and reports their failures."""
+"""Starts and stops background tasks, and reports their failures."""
 
 from __future__ import annotations
 
@@ -30,3 +30,10 @@ def spawn(
 
     task.add_done_callback(ended)
     return task
+
+
+async def cancel_and_wait(task: asyncio.Task[Any] | None) -> None:
+    """Cancel a task, if there is one, and wait until it has ended. Its error is not raised."""
+    if task is not None:
+        task.cancel()
+        await asyncio.wait({task})

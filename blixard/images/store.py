@@ -6,7 +6,6 @@ disagree with the file. An image is added atomically, and its content never chan
 
 from __future__ import annotations
 
-import asyncio
 import os
 import stat
 import time
@@ -18,7 +17,7 @@ import structlog
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.fileio.sync import sync_directory
 from blixard.images.blobs import incoming_files, manifests
 from blixard.images.blobs.errors import storage_errors
@@ -378,8 +377,7 @@ class ImageStore:
                 raise
             return replace(image, source=replace(await hashing, form=layers))
         finally:
-            hashing.cancel()
-            await asyncio.wait({hashing})
+            await cancel_and_wait(hashing)
 
 
 def _is_read_in_place(fd: int, declared_format: str) -> bool:

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from collections.abc import AsyncIterator, Callable
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 
@@ -12,19 +12,9 @@ from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import Checkpoints, DiskWriter
 from blixard.hypervisor.disks.overlay import read_header
-from blixard.hypervisor.host.files import translate_os_error
 from blixard.replication.checksums import Checksums
 from blixard.replication.index import ROOT, Point, checksum_file
 from blixard.replication.pieces import Piece
-
-
-@contextmanager
-def file_errors(doing: str) -> Iterator[None]:
-    """Translate an OSError in the block into a BlixardError."""
-    try:
-        yield
-    except OSError as error:
-        raise translate_os_error(error, doing) from error
 
 
 class OpenDisks:

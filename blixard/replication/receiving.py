@@ -10,11 +10,11 @@ from functools import partial
 import structlog
 
 from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
 from blixard.model.standby import FULL
 from blixard.replication import boot
 from blixard.replication.copy import Arrival, Copy
-from blixard.replication.disks import file_errors
 from blixard.replication.index import ROOT, Damaged, Index
 from blixard.replication.pieces import Piece
 from blixard.replication.store import StandbyStore

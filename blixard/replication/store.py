@@ -22,6 +22,7 @@ from blixard.hypervisor.host.files import (
     MEDIA_ERRORS,
     PRIVATE_MODE,
     commit_partial,
+    file_errors,
     make_directory,
     partial_path,
     remove_directory,
@@ -33,7 +34,7 @@ from blixard.replication import boot
 from blixard.replication import health as health_file
 from blixard.replication import index as index_file
 from blixard.replication.copy import Copy
-from blixard.replication.disks import Disks, file_errors
+from blixard.replication.disks import Disks
 from blixard.replication.health import Health
 from blixard.replication.index import ROOT, Damaged, Point
 from blixard.replication.verifying import scrub_step, verify_all

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
+from blixard.aiokit.tasks import cancel_and_wait
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.schema.methods import Method
@@ -70,9 +71,7 @@ class Pulse:
 
     async def aclose(self) -> None:
         """Stop the keepalives."""
-        if self._beating is not None:
-            self._beating.cancel()
-            await asyncio.wait([self._beating])
+        await cancel_and_wait(self._beating)
 
     async def _beat(self) -> None:
         quiet = self._limits.quiet_seconds

@@ -45,11 +45,6 @@ class Status(msgspec.Struct, frozen=True):
     conf_state: ConfState
     progress: dict[int, ProgressStatus]
 
-    @property
-    def leads(self) -> bool:
-        """Whether this node is the leader."""
-        return self.basic.soft_state.role is Role.LEADER
-
 
 def status_of(raft: Raft) -> Status:
     """Return the full status of a node."""

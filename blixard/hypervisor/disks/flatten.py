@@ -12,10 +12,11 @@ from functools import partial
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.tasks import cancel_and_wait
 from blixard.hypervisor.contract.backend import Proceed
 from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.disks.qemu_img import lent
-from blixard.hypervisor.host.files import translate_os_error
+from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import Ended, Limits, Sandbox, fd_path, image_sandbox
 
@@ -72,8 +73,7 @@ async def flatten(
                     return False
             ended = await _outcome(work)
         finally:
-            work.cancel()
-            await asyncio.wait({work})
+            await cancel_and_wait(work)
     if ended.status:
         stderr = ended.errors.decode("utf-8", "replace")
         raise _failed(ended.status, stderr.replace(fd_path(fds[0]), str(source)))
@@ -87,10 +87,8 @@ async def flatten_into(path: Path, source: Path, format_: str, size_bytes: int) 
         return True
 
     flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-    try:
+    with file_errors(f"creating {path}"):
         fd = await in_thread(lambda: os.open(path, flags, 0o600), undo=os.close)
-    except OSError as error:
-        raise translate_os_error(error, f"creating {path}") from error
     try:
         await flatten(source, size_bytes, fd, proceed=proceed, format_=format_, own=True)
     finally:
@@ -127,10 +125,8 @@ async def _chain(
 @asynccontextmanager
 async def _opened(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
     flags = os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC
-    try:
+    with file_errors(f"opening {path}"):
         fd = await in_thread(lambda: os.open(path, flags), undo=os.close)
-    except OSError as error:
-        raise translate_os_error(error, f"opening {path}") from error
     try:
         if sandbox.identity is None or os.fstat(fd).st_mode & _WORLD_READABLE:
             yield fd

@@ -19,7 +19,7 @@ import msgspec
 
 from blixard.fileio.sparse import data_extents, write_all
 from blixard.fileio.sync import sync_directory
-from blixard.hypervisor.host.files import PRIVATE_MODE, translate_os_error
+from blixard.hypervisor.host.files import PRIVATE_MODE, file_errors
 from blixard.model.errors import BlixardError, Code
 
 LETTER_BYTES_MAX = 64 << 20
@@ -149,21 +149,17 @@ def _packed(files: Mapping[str, Path]) -> tuple[Packed, ...]:
 
 
 def _link(file: Path, other: Path) -> None:
-    try:
+    with file_errors(f"linking {other}"):
         other.unlink(missing_ok=True)
         os.link(file, other)
-    except OSError as error:
-        raise translate_os_error(error, f"linking {other}") from error
 
 
 def _write(way: socket.socket, path: Path, size_bytes: int) -> None:
     """Receive one file. Translate disk errors, so they do not look like a lost connection."""
     buffer = memoryview(bytearray(_BUFFER_BYTES))
-    try:
+    with file_errors(f"making {path}"):
         path.unlink(missing_ok=True)
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, PRIVATE_MODE)
-    except OSError as error:
-        raise translate_os_error(error, f"making {path}") from error
     try:
         os.ftruncate(fd, size_bytes)
         while True:
@@ -185,10 +181,8 @@ def _write(way: socket.socket, path: Path, size_bytes: int) -> None:
 
 
 def _pwrite(fd: int, data: memoryview, offset: int, path: Path) -> None:
-    try:
+    with file_errors(f"writing {path}"):
         write_all(fd, data, offset)
-    except OSError as error:
-        raise translate_os_error(error, f"writing {path}") from error
 
 
 def _slices(fd: int, size_bytes: int) -> Iterator[tuple[int, int]]:

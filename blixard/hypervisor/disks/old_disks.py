@@ -6,16 +6,15 @@ system.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.host.files import (
+    file_errors,
     make_directory,
     remove_directory,
-    translate_os_error,
 )
 from blixard.hypervisor.host.layout import Layout
 
@@ -35,7 +34,7 @@ def set_aside(layout: Layout, key: str, uuid: str, volumes: Mapping[str, str]) -
     :param volumes: the name of each volume, by UUID.
     """
     vm_directory, volume_directory = layout.old_disk(key)
-    with _errors("setting old disks aside"):
+    with file_errors("setting old disks aside"):
         _rename(layout.vm(uuid).directory, vm_directory)
         for volume, name in volumes.items():
             if layout.volume(volume).exists():
@@ -51,7 +50,7 @@ def set_aside(layout: Layout, key: str, uuid: str, volumes: Mapping[str, str]) -
 
 def remove(layout: Layout, key: str) -> None:
     """Durably remove the disks that were set aside under `key`, if any."""
-    with _errors("removing old disks"):
+    with file_errors("removing old disks"):
         for directory in layout.old_disk(key):
             remove_directory(directory)
 
@@ -65,11 +64,3 @@ def _rename(source: Path, place: Path) -> None:
     for directory in {source.parent, place.parent}:
         if directory.exists():
             sync_directory(directory)
-
-
-@contextmanager
-def _errors(doing: str) -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        raise translate_os_error(error, doing) from error

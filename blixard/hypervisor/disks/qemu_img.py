@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
-from blixard.hypervisor.host.files import PRIVATE_MODE, translate_os_error
+from blixard.hypervisor.host.files import PRIVATE_MODE, file_errors
 from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import Limits, Sandbox, fd_path, image_sandbox
 
@@ -105,10 +105,8 @@ async def lent(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
     Raises FAILED_PRECONDITION if the file cannot be opened.
     """
     flags = os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
-    try:
+    with file_errors(f"opening {path}"):
         fd = await in_thread(lambda: os.open(path, flags), undo=os.close)
-    except OSError as error:
-        raise translate_os_error(error, f"opening {path}") from error
     try:
         before = os.fstat(fd)
         await in_thread(lambda: _lend(fd, sandbox))

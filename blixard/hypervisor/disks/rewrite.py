@@ -14,6 +14,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.tasks import cancel_and_wait
 from blixard.hypervisor.contract.backend import Overlay, Proceed
 from blixard.hypervisor.disks.flatten import POLL_SECONDS
 from blixard.hypervisor.disks.overlay import read_header
@@ -137,8 +138,7 @@ async def _run(arguments: list[str], fds: list[int], size: int, proceed: Proceed
         message = f"{QEMU_IMG} did not finish within {_SECONDS} s"
         raise BlixardError(Code.UNAVAILABLE, message) from error
     finally:
-        work.cancel()
-        await asyncio.wait({work})
+        await cancel_and_wait(work)
     if ended.status:
         raise failed(QEMU_IMG, ended.status, ended.errors.decode("utf-8", "replace"))
     return True

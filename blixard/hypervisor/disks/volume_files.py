@@ -11,9 +11,9 @@ from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.disks.qemu_img import create_qcow2
 from blixard.hypervisor.host.files import (
     commit_partial,
+    file_errors,
     make_directory,
     partial_path,
-    translate_os_error,
 )
 from blixard.model.errors import BlixardError, Code
 
@@ -26,7 +26,7 @@ async def create_volume(path: Path, size_bytes: int) -> None:
     Raises UNAVAILABLE when qemu-img did not finish in time.
     """
     partial = partial_path(path)
-    try:
+    with file_errors(f"making the volume {path}"):
         await asyncio.to_thread(make_directory, path.parent)
         if await asyncio.to_thread(os.path.lexists, path):
             return
@@ -36,8 +36,6 @@ async def create_volume(path: Path, size_bytes: int) -> None:
         except BaseException:
             await asyncio.to_thread(partial.unlink, missing_ok=True)
             raise
-    except OSError as error:
-        raise translate_os_error(error, f"making the volume {path}") from error
 
 
 def volume_size(path: Path) -> int | None:
@@ -46,10 +44,8 @@ def volume_size(path: Path) -> int | None:
     Raises FAILED_PRECONDITION if the file is not qcow2 or has a backing file. Blixard never creates
     such a volume, and a guest must not see the backing file's content.
     """
-    try:
+    with file_errors(f"reading the volume {path}"):
         header = read_header(path)
-    except OSError as error:
-        raise translate_os_error(error, f"reading the volume {path}") from error
     if header is None:
         return None
     if header.backing_path:
@@ -70,10 +66,8 @@ def usable_size(path: Path) -> int:
 
 def remove_volume(path: Path) -> None:
     """Remove the volume's file and any partial file from an interrupted creation. Blocks."""
-    try:
+    with file_errors(f"removing the volume {path}"):
         for file in (path, partial_path(path)):
             file.unlink(missing_ok=True)
         if path.parent.is_dir():
             sync_directory(path.parent)
-    except OSError as error:
-        raise translate_os_error(error, f"removing the volume {path}") from error

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent
 from blixard.hypervisor.disks import extents
 from blixard.hypervisor.fake.volumes import usable_size
-from blixard.hypervisor.host.files import translate_os_error
+from blixard.hypervisor.host.files import file_errors, translate_os_error
 
 _MAGIC = b"\0\xfewrite\0"
 _RECORD = struct.Struct(">8sQQ?")  # magic, offset, length, zeros; then the data
@@ -43,10 +43,8 @@ class Content:
     """An in-memory view of a disk as of the time of construction."""
 
     def __init__(self, path: Path | str) -> None:
-        try:
+        with file_errors(f"reading {path}"):
             file_bytes = Path(path).read_bytes()
-        except OSError as error:
-            raise translate_os_error(error, f"reading {path}") from error
         line, _, body = file_bytes.partition(b"\n")
         self._body = body if line.startswith(b"fake ") else file_bytes
         self._base = ""
@@ -151,14 +149,12 @@ def drop_torn(path: Path | str) -> None:
 
 
 def _append(path: Path | str, record: bytes) -> None:
-    try:
+    with file_errors(f"writing to {path}"):
         descriptor = os.open(path, os.O_WRONLY | os.O_APPEND)
         try:
             os.write(descriptor, record)  # a single call, so concurrent writes do not interleave
         finally:
             os.close(descriptor)
-    except OSError as error:
-        raise translate_os_error(error, f"writing to {path}") from error
 
 
 def _writes(body: bytes) -> list[_Write]:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from blixard.fileio import sparse
 from blixard.hypervisor.contract.backend import Overlay
-from blixard.hypervisor.host.files import translate_os_error, write_private
+from blixard.hypervisor.host.files import file_errors, write_private
 from blixard.model.errors import BlixardError, Code
 
 
@@ -40,12 +40,10 @@ def is_placeholder(overlay: Overlay) -> bool:
 
 def write_placeholder(overlay: Overlay) -> None:
     text = f"fake overlay of {overlay.size_bytes} bytes on {overlay.base_path}\n"
-    try:
+    with file_errors(f"writing {overlay.path}"):
         path = Path(overlay.path)
         written = path.read_bytes().partition(b"\n")[2] if path.exists() else b""
         write_private(path, text.encode() + written)
-    except OSError as error:
-        raise translate_os_error(error, f"writing {overlay.path}") from error
 
 
 def placeholder_bytes(path: Path) -> int:
@@ -59,7 +57,5 @@ def _first_line(path: Path) -> str:
 
 
 def write_all(fd: int, content: bytes) -> None:
-    try:
+    with file_errors("exporting a disk"):
         sparse.write_all(fd, content, 0)
-    except OSError as error:
-        raise translate_os_error(error, "exporting a disk") from error

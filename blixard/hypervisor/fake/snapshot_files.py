@@ -12,8 +12,8 @@ from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.fake.store import Record
 from blixard.hypervisor.host.files import (
+    file_errors,
     make_directory,
-    translate_os_error,
     write_private,
 )
 from blixard.model.vm import Power
@@ -54,39 +54,31 @@ class SnapshotFiles:
     def load(self, uuid: str) -> dict[str, Kept]:
         """Return a domain's snapshots by name, skipping any that are removed concurrently."""
         kept = []
-        try:
+        with file_errors("reading fake snapshots"):
             with suppress(FileNotFoundError):  # the domain's directory is being removed
                 for file in sorted(self._directory(uuid).glob("*.json")):
                     with suppress(FileNotFoundError):
                         kept.append(msgspec.json.decode(file.read_bytes(), type=Kept))
-        except OSError as error:
-            raise translate_os_error(error, "reading fake snapshots") from error
         return {snapshot.name: snapshot for snapshot in kept}
 
     def save(self, uuid: str, kept: Kept) -> None:
         """Save a snapshot atomically."""
-        try:
+        with file_errors("saving a fake snapshot"):
             make_directory(self._directory(uuid))
             write_private(self._path(uuid, kept.name), msgspec.json.encode(kept))
-        except OSError as error:
-            raise translate_os_error(error, "saving a fake snapshot") from error
 
     def remove(self, uuid: str, name: str) -> None:
         """Delete a snapshot durably, if it exists."""
-        try:
+        with file_errors("removing a fake snapshot"):
             if self._path(uuid, name).exists():
                 self._path(uuid, name).unlink()
                 sync_directory(self._directory(uuid))
-        except OSError as error:
-            raise translate_os_error(error, "removing a fake snapshot") from error
 
     def remove_all(self, uuid: str) -> None:
         """Delete all snapshots of a domain."""
-        try:
+        with file_errors("removing fake snapshots"):
             if self._directory(uuid).exists():
                 shutil.rmtree(self._directory(uuid))
-        except OSError as error:
-            raise translate_os_error(error, "removing fake snapshots") from error
 
     def _directory(self, uuid: str) -> Path:
         return self._root / f"{uuid}.snapshots"

@@ -9,8 +9,8 @@ import msgspec
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.backend import Domain, DomainState
 from blixard.hypervisor.host.files import (
+    file_errors,
     make_directory,
-    translate_os_error,
     write_private,
 )
 from blixard.model.errors import BlixardError, Code
@@ -48,36 +48,30 @@ class FakeStore:
 
     def load(self) -> dict[str, Record]:
         """Return all records by UUID. Raise INTERNAL, naming the file, if a record is invalid."""
-        try:
+        with file_errors("reading the fake domains"):
             make_directory(self._root)
             files = sorted(self._root.glob("*" + _SUFFIX))
             records = [_decode(file) for file in files]
-        except OSError as error:
-            raise translate_os_error(error, "reading the fake domains") from error
         return {record.domain.uuid: record for record in records}
 
     def save(self, record: Record) -> None:
         """Replace a domain's record atomically. The file is private because it holds user-data."""
-        try:
+        with file_errors("saving a fake domain"):
             write_private(self._path(record.domain.uuid), msgspec.json.encode(record))
-        except OSError as error:
-            raise translate_os_error(error, "saving a fake domain") from error
 
     def remove(self, uuid: str) -> None:
         """Delete a domain's record durably."""
-        try:
+        with file_errors("removing a fake domain"):
             self._path(uuid).unlink(missing_ok=True)
             sync_directory(self._root)
-        except OSError as error:
-            raise translate_os_error(error, "removing a fake domain") from error
 
     def log_output(self, domain: Domain, data: bytes) -> None:
         """Append a guest's output to its console log."""
-        try:
-            with Path(domain.console_log).open("ab") as log:
-                log.write(data)
-        except OSError as error:
-            raise translate_os_error(error, f"logging the console of {domain.name}") from error
+        with (
+            file_errors(f"logging the console of {domain.name}"),
+            Path(domain.console_log).open("ab") as log,
+        ):
+            log.write(data)
 
     def log_boot(self, domain: Domain) -> None:
         """Append simulated boot messages to the console log. The user-data is not executed."""
@@ -85,11 +79,11 @@ class FakeStore:
         if domain.seed is not None:
             size = len(domain.seed.user_data.encode())
             lines.append(f"user-data of {size} bytes present, not executed")
-        try:
-            with Path(domain.console_log).open("a", encoding="utf-8") as log:
-                log.writelines(line + "\n" for line in lines)
-        except OSError as error:
-            raise translate_os_error(error, f"starting {domain.name}") from error
+        with (
+            file_errors(f"starting {domain.name}"),
+            Path(domain.console_log).open("a", encoding="utf-8") as log,
+        ):
+            log.writelines(line + "\n" for line in lines)
 
     def _path(self, uuid: str) -> Path:
         return self._root / (uuid + _SUFFIX)

@@ -7,7 +7,12 @@ from pathlib import Path
 
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.disks import volume_files
-from blixard.hypervisor.host.files import make_directory, translate_os_error, write_private
+from blixard.hypervisor.host.files import (
+    file_errors,
+    make_directory,
+    translate_os_error,
+    write_private,
+)
 from blixard.model.errors import BlixardError, Code
 
 _HEAD_BYTES = 64
@@ -17,12 +22,10 @@ _TEXT = re.compile(r"fake volume of ([0-9]{1,19}) bytes\n")
 
 def create_volume(path: Path, size_bytes: int) -> None:
     """Create the volume's file unless it exists."""
-    try:
+    with file_errors(f"making the volume {path}"):
         make_directory(path.parent)
         if not path.exists():
             _write(path, size_bytes)
-    except OSError as error:
-        raise translate_os_error(error, f"making the volume {path}") from error
 
 
 def volume_size(path: Path) -> int | None:
@@ -53,10 +56,8 @@ def usable_size(path: Path) -> int:
 def grow_volume(path: Path, size_bytes: int) -> None:
     """Grow the volume to `size_bytes` if it is smaller."""
     if usable_size(path) < size_bytes:
-        try:
+        with file_errors(f"growing the volume {path}"):
             _write(path, size_bytes)
-        except OSError as error:
-            raise translate_os_error(error, f"growing the volume {path}") from error
 
 
 def check_volumes(domain: Domain) -> None:

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from blixard.hypervisor.contract.backend import Domain, Overlay, Seed
 from blixard.hypervisor.host.files import (
+    file_errors,
     make_directory,
     remove_directory,
-    translate_os_error,
     write_private,
 )
 from blixard.hypervisor.host.seed import build_seed
@@ -33,10 +33,8 @@ async def prepared_storage(domain: Domain, make_overlay: OverlayMaker) -> AsyncI
     so the caller sees that the change is incomplete and repeats it.
     """
     async with AsyncExitStack() as undo:
-        try:
+        with file_errors(f"preparing {domain.directory}"):
             await _prepare(domain, make_overlay, undo)
-        except OSError as error:
-            raise translate_os_error(error, f"preparing {domain.directory}") from error
         try:
             yield
         except BlixardError as error:
@@ -51,10 +49,8 @@ async def remove_storage(directory: str) -> None:
 
     Raises FAILED_PRECONDITION if it is not a directory or cannot be removed.
     """
-    try:
+    with file_errors(f"removing {directory}"):
         await asyncio.to_thread(remove_directory, Path(directory))
-    except OSError as error:
-        raise translate_os_error(error, f"removing {directory}") from error
 
 
 async def _prepare(domain: Domain, make_overlay: OverlayMaker, undo: AsyncExitStack) -> None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 import os
 import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from blixard.fileio.sync import sync_directory
@@ -104,3 +106,12 @@ def translate_os_error(error: OSError, doing: str) -> BlixardError:
     code = Code.RESOURCE_EXHAUSTED if error.errno in _EXHAUSTED else Code.FAILED_PRECONDITION
     where = f" {error.filename}" if error.filename else ""
     return BlixardError(code, f"{doing}: {error.strerror or error}{where}")
+
+
+@contextmanager
+def file_errors(doing: str) -> Iterator[None]:
+    """Translate an OSError in the block with `translate_os_error`."""
+    try:
+        yield
+    except OSError as error:
+        raise translate_os_error(error, doing) from error

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from blixard.hypervisor.contract.migration import Sockets
 from blixard.hypervisor.host.check import check_name
-from blixard.hypervisor.host.files import translate_os_error
+from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
 
 ROOT = Path("/run/libvirt")
@@ -45,23 +45,18 @@ def make_directory(sockets: Sockets, *, uid: int, gid: int) -> None:
     """Create an empty directory on the target in which QEMU, running as `uid`, can listen."""
     remove(sockets)
     directory = _directory(sockets)
-    try:
+    with file_errors(f"making {directory}"):
         directory.mkdir(mode=_MODE)
         os.chown(directory, uid, gid)
-    except OSError as error:
-        raise translate_os_error(error, f"making {directory}") from error
 
 
 def remove(sockets: Sockets) -> None:
     """Remove the sockets and their directory, if any. QEMU leaves sockets after a failure."""
     directory = _directory(sockets)
-    try:
-        with suppress(FileNotFoundError):
-            for path in directory.iterdir():
-                path.unlink(missing_ok=True)
-            directory.rmdir()
-    except OSError as error:
-        raise translate_os_error(error, f"removing {directory}") from error
+    with file_errors(f"removing {directory}"), suppress(FileNotFoundError):
+        for path in directory.iterdir():
+            path.unlink(missing_ok=True)
+        directory.rmdir()
 
 
 def _directory(sockets: Sockets) -> Path:

@@ -5,7 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 from blixard.hypervisor.contract.backend import Domain
-from blixard.hypervisor.host.files import make_directory, translate_os_error, write_private
+from blixard.hypervisor.host.files import (
+    file_errors,
+    make_directory,
+    write_private,
+)
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.boot_state import BootState
 
@@ -16,23 +20,18 @@ def read(path: Path | None) -> bytes:
     """Return up to 4 MiB of a file, enough for either kind of state; empty without a file."""
     if path is None or not path.is_file():
         return b""
-    try:
-        with path.open("rb") as file:
-            return file.read(_READ_MAX)
-    except OSError as error:
-        raise translate_os_error(error, f"reading {path}") from error
+    with file_errors(f"reading {path}"), path.open("rb") as file:
+        return file.read(_READ_MAX)
 
 
 def write(files: VmFiles, state: BootState, *, secure_boot: bool) -> None:
     """Durably write the boot state of a VM whose domain is not defined yet."""
     places = (files.variables(secure_boot=secure_boot), files.tpm_state)
-    try:
+    with file_errors(f"writing to {files.directory}"):
         for place, content in zip(places, (state.variables, state.tpm), strict=True):
             if content:
                 make_directory(files.directory)
                 write_private(place, content)
-    except OSError as error:
-        raise translate_os_error(error, f"writing to {files.directory}") from error
 
 
 def copy_variables(source: VmFiles, clone: Domain) -> None:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, Protocol, TypeVar
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.formats import containers, foreign
@@ -228,5 +228,4 @@ async def _watched(work: Coroutine[Any, Any, T], look: Callable[[], Awaitable[No
         await look()
         return result
     finally:
-        task.cancel()
-        await asyncio.wait({task})
+        await cancel_and_wait(task)

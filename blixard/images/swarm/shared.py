@@ -130,10 +130,6 @@ class Shared:
             length += data_bytes
         return length
 
-    def chunk(self, index: int) -> bytes:
-        """Read one chunk. :raises OSError: on a disk error."""
-        return os.pread(self._fd, self.manifest.length(index), index * self.manifest.chunk_bytes)
-
     def fileno(self) -> int:
         """Return the descriptor, which is valid while the caller holds a reference."""
         return self._fd

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.command import INTEGRITY_LEVEL, Body, ReportClock
 from blixard.model.errors import BlixardError
 from blixard.model.record import Outcome
@@ -57,9 +57,7 @@ class ClockReportLoop:
 
     async def close(self) -> None:
         """Stop the loop."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait({self._task})
+        await cancel_and_wait(self._task)
 
     async def _run(self) -> None:
         while True:

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.consensus.raft.membership import Membership
 from blixard.model.command import SILENCE_LEVEL, Body, NoteSilence
 from blixard.model.errors import BlixardError
@@ -80,9 +80,7 @@ class SilenceLoop:
 
     async def close(self) -> None:
         """Stop the loop. The next leader continues."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait({self._task})
+        await cancel_and_wait(self._task)
 
     async def _run(self) -> None:
         async for standing in self._ports.membership.standings():

@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.command import INTEGRITY_LEVEL, ExpireOperation
 from blixard.model.errors import BlixardError
 from blixard.reconcile.drain.loop import PlanPorts
@@ -45,9 +45,7 @@ class DeadlineLoop:
 
     async def close(self) -> None:
         """Stop the loop; the next leader takes over."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait({self._task})
+        await cancel_and_wait(self._task)
 
     async def _run(self) -> None:
         ports = self._ports

@@ -16,7 +16,7 @@ import structlog
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.aiokit.watermark import Watch
 from blixard.consensus.raft.membership import Membership
 from blixard.model.command import AdvancePlan, BeginMigration, Body
@@ -83,9 +83,7 @@ class PlanLoop:
 
     async def close(self) -> None:
         """Stop between steps. The next leader continues."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait({self._task})
+        await cancel_and_wait(self._task)
 
     async def _run(self) -> None:
         membership = self._ports.membership

@@ -22,7 +22,7 @@ import structlog
 from msgspec import UNSET
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.hypervisor.host.files import write_private
 from blixard.model.command import PLACEMENT_LEVEL, ChangeVm
 from blixard.model.errors import BlixardError, Code
@@ -72,9 +72,7 @@ class BootLoop:
 
     async def close(self) -> None:
         """Stop the loop. The daemon's next start continues from the file."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait({self._task})
+        await cancel_and_wait(self._task)
 
     async def _run(self) -> None:
         await self._hear_a_majority()

@@ -13,8 +13,8 @@ import msgspec
 import structlog
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.tasks import spawn
-from blixard.hypervisor.host.files import translate_os_error, write_private
+from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.hypervisor.host.files import file_errors, write_private
 from blixard.model.command import NoteGuestAccess
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
@@ -48,9 +48,7 @@ class LoneStarts:
 
     async def close(self) -> None:
         """Stop. The daemon's next start continues from the file."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait({self._task})
+        await cancel_and_wait(self._task)
 
     async def start_vm(self, vm: VmRecord, said: str) -> None:
         """Start the guest on this node, even if it may be running elsewhere.
@@ -114,7 +112,5 @@ class LoneStarts:
             return ()
 
     async def _write(self, notes: tuple[NoteGuestAccess, ...]) -> None:
-        try:
+        with file_errors("cannot note which VMs are started alone"):
             await in_thread(lambda: write_private(self._note, msgspec.json.encode(notes)))
-        except OSError as error:
-            raise translate_os_error(error, "cannot note which VMs are started alone") from error

@@ -15,7 +15,7 @@ import structlog
 from msgspec import UNSET
 from rpds import HashTrieMap
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.command import TidyOperation
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationRecord, OperationState
@@ -56,9 +56,7 @@ class MigrationLoop:
 
     async def close(self) -> None:
         """Stop between steps. The daemon's next start continues."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait({self._task})
+        await cancel_and_wait(self._task)
         await asyncio.gather(*(participant.close() for participant in self._taking_part.values()))
 
     def changed(self, uuid: str) -> None:

@@ -14,7 +14,7 @@ import structlog
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.standby import ReportStandbys, StandbyRecord
@@ -110,8 +110,7 @@ class Protector:
 
     async def close(self) -> None:
         """Stop replicating. The replica nodes keep the data that they have received."""
-        self._task.cancel()
-        await asyncio.wait([self._task])
+        await cancel_and_wait(self._task)
         await self._drop(set(self._holders))
         self._release(self._asked)
 

@@ -8,7 +8,7 @@ from msgspec import UNSET
 
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.disks.staging import Staging
-from blixard.hypervisor.host.files import translate_os_error
+from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
 from blixard.model.record import VmRecord
 from blixard.model.vm_backup_commands import VmRestored
@@ -23,13 +23,11 @@ async def take_files(ports: Ports, record: VmRecord) -> None:
     how, files = record.restoring, ports.files(record.uuid)
     assert how is not UNSET
     staging = Staging(files.directory.parent, how.id)
-    try:
+    with file_errors("putting the restored files in place"):
         if await in_thread(staging.is_waiting):
             await ports.backend.undefine(record.uuid, str(files.directory))
             await in_thread(partial(staging.hand_over, files))
         complete = await in_thread(partial(staging.was_handed_over, files))
-    except OSError as error:
-        raise translate_os_error(error, "putting the restored files in place") from error
     if not complete and not record.deleting:
         raise BlixardError(
             Code.FAILED_PRECONDITION,

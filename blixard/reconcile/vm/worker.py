@@ -13,7 +13,7 @@ import structlog
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.hypervisor.contract.backend import Disk, Domain, Observation
 from blixard.hypervisor.host.console_boot import mark_boot
 from blixard.model.command import (
@@ -115,8 +115,7 @@ class Worker:
     async def close(self) -> None:
         """Stop the worker. A backend call in progress runs to completion."""
         self._closing = True
-        self._task.cancel()
-        await asyncio.wait({self._task})
+        await cancel_and_wait(self._task)
 
     async def _run(self) -> None:
         wake, revision = Wake(), 0

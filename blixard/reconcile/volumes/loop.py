@@ -11,7 +11,7 @@ from collections.abc import Callable
 import structlog
 from msgspec.structs import replace
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.command import Body, RemoveVolume, ReportVolume
 from blixard.model.errors import BlixardError, Code
 from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
@@ -40,9 +40,7 @@ class VolumeLoop:
 
     async def close(self) -> None:
         """Stop between steps. File operations in progress run to completion."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait({self._task})
+        await cancel_and_wait(self._task)
         await asyncio.gather(*(worker.close() for worker in self._workers.values()))
         self._workers.clear()
 
@@ -78,8 +76,7 @@ class _Worker:
         self._task = spawn(self._run(), name=f"volume {self._name}", on_failure=on_failure)
 
     async def close(self) -> None:
-        self._task.cancel()
-        await asyncio.wait({self._task})
+        await cancel_and_wait(self._task)
 
     async def _run(self) -> None:
         failures = 0

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import HealthCheckRequest
 from blixard.model.transport import CircuitState, TransportKind, TransportLink
@@ -139,9 +139,7 @@ class Link:
 
     async def close(self) -> None:
         """Cancel the probe."""
-        if self._probe is not None:
-            self._probe.cancel()
-            await asyncio.wait({self._probe})
+        await cancel_and_wait(self._probe)
         self._say(connected=False)
 
     def _probing(self) -> asyncio.Task[None]:

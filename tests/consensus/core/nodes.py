@@ -11,6 +11,7 @@ from blixard.consensus.core.messages import (
     Message,
     MessageKind,
     ReadState,
+    Role,
     Snapshot,
     SnapshotMeta,
     decode_conf_change,
@@ -63,7 +64,7 @@ def leader_of(*voters: int, **changed: object) -> tuple[RawNode, MemoryStorage]:
     term = node.basic_status().hard_state.term
     node.step(Message(MessageKind.VOTE_RESP, 1, 2, term))
     drain(node, storage)
-    assert node.status().leads
+    assert node.role is Role.LEADER
     return node, storage
 
 

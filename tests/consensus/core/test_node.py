@@ -163,7 +163,7 @@ def test_a_joint_configuration_is_left_once_handing_over_is_given_up() -> None:
     for _ in range(10):
         node.step(Message(MessageKind.HEARTBEAT_RESP, 1, 2, node.term))
         node.tick()
-    assert node.status().leads
+    assert node.role is Role.LEADER
     work(node, storage)
     (leave,) = storage.entries(index + 1, index + 2, 1)
     assert leave == Entry(node.term, index + 1, EntryKind.CONF_CHANGE_V2)
@@ -219,4 +219,4 @@ def test_who_answers_does_so_over_the_leaders_looks_for_a_quorum() -> None:
     for _ in range(timeout):
         node.tick()
         drain(node, storage)
-    assert not node.status().leads
+    assert node.role is not Role.LEADER

@@ -27,7 +27,7 @@ from blixard.hypervisor.contract.clone_source import Original
 from blixard.hypervisor.contract.freeze_backoff import FREEZE_FAILED, THAW_FAILED, why_slow
 from blixard.hypervisor.disks.clone import no_snapshot
 from blixard.hypervisor.disks.copy import IS_SAVED, not_to_copy
-from blixard.hypervisor.host.files import PARTIAL_SUFFIX, translate_os_error
+from blixard.hypervisor.host.files import PARTIAL_SUFFIX, file_errors
 from blixard.hypervisor.libvirt.checkpoints import pull_job
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import Survey, ask_qemu, went_off
 from blixard.hypervisor.libvirt.connection.errors import (
@@ -273,11 +273,9 @@ def settle(connect: Any, /, *, uuid: str, owner: str, end: bool, directory: Path
             raise
         frozen = False
     if end:
-        try:
+        with file_errors("removing a scratch file"):
             for file in pull_job.scratch_files(directory, uuid):
                 file.unlink(missing_ok=True)
-        except OSError as error:
-            raise translate_os_error(error, "removing a scratch file") from error
     return not frozen
 
 

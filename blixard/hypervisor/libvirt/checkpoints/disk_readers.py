@@ -11,7 +11,7 @@ from blixard.hypervisor.contract.checkpoints import Extent
 from blixard.hypervisor.disks import extents
 from blixard.hypervisor.disks.checkpoint_names import chain_of, check_part
 from blixard.hypervisor.disks.reader_lock import Turn
-from blixard.hypervisor.host.files import translate_os_error, write_private
+from blixard.hypervisor.host.files import file_errors, write_private
 from blixard.hypervisor.libvirt.checkpoints.nbd import READS_AS_ZERO, Nbd
 from blixard.model.errors import BlixardError
 
@@ -97,7 +97,7 @@ def unchanged(directory: Path, paths: Sequence[str], since: str, checkpoint: str
     This is for read-only volumes, which cannot store a bitmap.
     """
     file = directory / _STAMPS
-    try:
+    with file_errors(f"writing to {directory}"):
         if not paths:
             file.unlink(missing_ok=True)
             return set()
@@ -111,6 +111,4 @@ def unchanged(directory: Path, paths: Sequence[str], since: str, checkpoint: str
             if chain_of(name) != chain or name == since
         }
         write_private(file, json.dumps(kept | {checkpoint: now}).encode())
-    except OSError as error:
-        raise translate_os_error(error, f"writing to {directory}") from error
     return {path for path in paths if known.get(since, {}).get(path) == now[path]}

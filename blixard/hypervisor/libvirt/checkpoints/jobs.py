@@ -8,7 +8,7 @@ from pathlib import Path
 
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.hypervisor.disks.reader_lock import Turn, Turns
 from blixard.hypervisor.host.keyed_queue import SerialWork
 from blixard.hypervisor.libvirt.checkpoints import backup_job
@@ -50,9 +50,7 @@ class Jobs:
     async def close(self) -> None:
         """End all read sessions, and leave any remaining cleanup to the next daemon."""
         self._closed = True
-        if self._settling is not None:
-            self._settling.cancel()
-            await asyncio.wait({self._settling})
+        await cancel_and_wait(self._settling)
         await self.turns.end_all("the daemon ends")
 
     async def prepare(self, uuid: str, turn: Turn) -> None:

@@ -20,6 +20,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.tasks import cancel_and_wait
 from blixard.fileio.qcow2 import Qcow2Header
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import DiskWriter
@@ -27,7 +28,12 @@ from blixard.hypervisor.disks import bitmap_files, volume_files
 from blixard.hypervisor.disks.checkpoint_names import check_part
 from blixard.hypervisor.disks.overlay import ensure_overlay, grow_overlay, read_header
 from blixard.hypervisor.disks.qemu_img import METADATA_BYTES, failed, lent
-from blixard.hypervisor.host.files import fsync_path, make_directory, translate_os_error
+from blixard.hypervisor.host.files import (
+    file_errors,
+    fsync_path,
+    make_directory,
+    translate_os_error,
+)
 from blixard.hypervisor.host.keyed_queue import uninterrupted
 from blixard.hypervisor.libvirt.checkpoints.nbd import Nbd, dial
 from blixard.model.errors import BlixardError, Code
@@ -56,15 +62,13 @@ async def served(
         message = f"{QEMU_NBD} is not installed on this host: install the package qemu-utils"
         raise BlixardError(Code.FAILED_PRECONDITION, message)
     async with AsyncExitStack() as stack:
-        try:
+        with file_errors(f"opening {path}"):
             listener, connections = _door(len(contexts))
             stack.callback(listener.close)
             links = tuple(Nbd(connection, str(path)) for connection in connections)
             for link in links:
                 stack.push_async_callback(link.close)
             base = _base(stack, header)
-        except OSError as error:
-            raise translate_os_error(error, f"opening {path}") from error
         # The sandbox user owns the file only until qemu-nbd has opened it.
         async with lent(path, image_sandbox()) as low:
             fd = _kept(stack, low)
@@ -118,13 +122,11 @@ async def _make(path: Path, size_bytes: int, base: Overlay | None) -> None:
         await volume_files.create_volume(path, size_bytes)
         had = await asyncio.to_thread(volume_files.usable_size, path)
     else:
-        try:
+        with file_errors(f"making {path}"):
             await asyncio.to_thread(make_directory, path.parent)
             header = await asyncio.to_thread(read_header, path)
             had = size_bytes if header is None else header.size_bytes
             await ensure_overlay(replace(base, path=str(path), size_bytes=max(had, size_bytes)))
-        except OSError as error:
-            raise translate_os_error(error, f"making {path}") from error
     if had < size_bytes:
         await bitmap_files.drop(path, bitmap_files.broken)
         await grow_overlay(path, size_bytes)
@@ -200,8 +202,7 @@ async def _end(server: asyncio.Task[Ended], links: Sequence[Nbd]) -> None:
     for link in links:
         await link.close()
     await asyncio.wait({server}, timeout=_END_SECONDS)
-    server.cancel()
-    await asyncio.wait({server})
+    await cancel_and_wait(server)
 
 
 async def _check(server: asyncio.Task[Ended], links: Sequence[Nbd], fd: int, path: Path) -> None:

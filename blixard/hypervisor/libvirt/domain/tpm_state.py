@@ -12,9 +12,9 @@ from pathlib import Path
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.host.files import (
+    file_errors,
     make_directory,
     remove_directory,
-    translate_os_error,
     write_private,
 )
 from blixard.hypervisor.host.layout import VmFiles
@@ -41,7 +41,7 @@ def prepare(domain: Domain, states: Path) -> None:
             field="tpm",
         )
     brought, place = VmFiles(Path(domain.directory)).tpm_state, file_of(domain.uuid, states)
-    try:
+    with file_errors("putting the TPM's state in place"):
         if not brought.exists():
             return
         for directory in (states, *reversed(place.parents[:2])):
@@ -51,13 +51,9 @@ def prepare(domain: Domain, states: Path) -> None:
         brought.unlink()
         # Else a crash could bring the file back, to overwrite newer state.
         sync_directory(brought.parent)
-    except OSError as error:
-        raise translate_os_error(error, "putting the TPM's state in place") from error
 
 
 def remove(uuid: str, states: Path) -> None:
     """Remove the TPM state, if any, of a domain that has left this host."""
-    try:
+    with file_errors("removing the TPM's state"):
         remove_directory(states / uuid)
-    except OSError as error:
-        raise translate_os_error(error, "removing the TPM's state") from error

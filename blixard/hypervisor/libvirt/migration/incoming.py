@@ -21,7 +21,11 @@ from blixard.hypervisor.disks.volume_files import create_volume, remove_volume
 from blixard.hypervisor.host import migration_sockets
 from blixard.hypervisor.host.check import check_domain, check_uuid
 from blixard.hypervisor.host.domain_dir import prepared_storage, remove_storage
-from blixard.hypervisor.host.files import make_directory, supports_direct_io, translate_os_error
+from blixard.hypervisor.host.files import (
+    file_errors,
+    make_directory,
+    supports_direct_io,
+)
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
 from blixard.hypervisor.libvirt.domain import tpm_state
@@ -164,10 +168,8 @@ class IncomingMigrations:
             return console_history.place_of(name, log)
 
         async def settle(letter: Letter) -> None:
-            try:
+            with file_errors("sorting the console's log"):
                 await asyncio.to_thread(console_history.join, log)
-            except OSError as error:
-                raise translate_os_error(error, "sorting the console's log") from error
 
         def more(letter: Letter) -> bool:
             return any(file.name.startswith(offline_files.VOLUME) for file in letter.files)

@@ -21,7 +21,7 @@ from typing import Any
 import libvirt
 import structlog
 
-from blixard.hypervisor.host.files import partial_path, translate_os_error
+from blixard.hypervisor.host.files import file_errors, partial_path
 from blixard.hypervisor.libvirt.connection.errors import is_no_domain, is_no_network, is_wrong_state
 from blixard.hypervisor.libvirt.definitions import mark_of
 from blixard.hypervisor.libvirt.xml.network import (
@@ -129,30 +129,26 @@ def keep_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str, st
         return
     file, text = Path(found.names_file), names_text(names)
     with _turn:
-        try:
+        with file_errors("keeping names for guests"):
             if text == (file.read_text() if file.exists() else ""):
                 return
             if text:
                 _write(file, text)
             else:
                 file.unlink()
-        except OSError as error:
-            raise translate_os_error(error, "keeping names for guests") from error
         _have_read(name)
 
 
 def _write(file: Path, text: str) -> None:
     """Replace the file atomically. No fsync: like the network, it need not survive a reboot."""
     partial = partial_path(file)
-    try:
+    with file_errors("keeping addresses for guests"):
         if not file.parent.exists():  # libvirt creates it with the host's first network
             file.parent.mkdir(exist_ok=True)
             file.parent.chmod(0o755)  # as libvirt does, whatever the umask: dnsmasq runs as nobody
         partial.write_text(text)
         partial.chmod(0o644)  # dnsmasq runs as nobody
         partial.replace(file)
-    except OSError as error:
-        raise translate_os_error(error, "keeping addresses for guests") from error
 
 
 def _have_read(name: str) -> None:

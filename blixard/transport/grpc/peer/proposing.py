@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.consensus.raft.ports import Inbox, Placed
 from blixard.model.errors import BlixardError, Code
 from blixard.transport.lines import PROPOSE, Line, Lines
@@ -99,9 +99,7 @@ class Proposer:
 
     async def close(self) -> None:
         """Stop, and fail all pending proposals."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait({self._task})
+        await cancel_and_wait(self._task)
 
     async def _run(self) -> None:
         """Send proposals until the stream fails. The next proposal starts a new task."""

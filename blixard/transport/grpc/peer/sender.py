@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.consensus.core.messages import Message, MessageKind
 from blixard.model.errors import BlixardError
 from blixard.transport.grpc.peer.outbox import Outbox
@@ -75,8 +75,7 @@ class Sender:
 
     async def close(self) -> None:
         """Stop sending."""
-        self._task.cancel()
-        await asyncio.wait({self._task})
+        await cancel_and_wait(self._task)
 
     async def _run(self) -> None:
         while True:
