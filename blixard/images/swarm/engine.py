@@ -79,13 +79,6 @@ class Swarm:
         if fetching is not None:
             fetching.cancel()
 
-    def hurry(self, sha256: str, offset: int, length: int) -> None:
-        """Give a byte range of an incoming image priority over the rest of the image."""
-        with self._lock:
-            fetching = self._fetching.get(sha256)
-        if fetching is not None:
-            fetching.hurry(offset, length)
-
     def serve(self, link: Link, sha256: str) -> None:
         """Serve a stored or incoming image over a link until the link ends."""
         with self._lock:

@@ -98,14 +98,6 @@ class Fetching:
         """Cancel the fetch, so that `run` raises CONFLICT."""
         self._fail(BlixardError(Code.CONFLICT, f"the fetch of {self.order.sha256} was cancelled"))
 
-    def hurry(self, offset: int, length: int) -> None:
-        """Give a byte range priority over the rest of the image."""
-        with self._changed:
-            if self._work is not None and length > 0:
-                pieces = self._work.intake.shared.pieces
-                wanted = range(offset // pieces.bytes, (offset + length - 1) // pieces.bytes + 1)
-                self._work.planner.hurry(set_of(wanted, pieces.count))
-
     def heard_of(self, node: str) -> None:
         """Record that another node is also fetching the image."""
         with self._changed:
@@ -379,9 +371,8 @@ class Fetching:
             if is_stalled:
                 self._left[node] = _SILENT
             asked = [] if is_stalled else planner.ask(node, now, again=again)
-            is_urgent = any(planner.urgent >> piece & 1 for piece in asked)
             wanted = tuple((piece, work.intake.missing_chunks(piece)) for piece in asked)
         if is_stalled:
             neighbour.link.close()
         else:
-            neighbour.ask(wanted, urgent=is_urgent)
+            neighbour.ask(wanted)

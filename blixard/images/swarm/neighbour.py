@@ -25,13 +25,13 @@ class Neighbour:
         self._told = 0
         self._sending = threading.Lock()
 
-    def ask(self, pieces: tuple[tuple[int, int], ...], *, urgent: bool) -> None:
+    def ask(self, pieces: tuple[tuple[int, int], ...]) -> None:
         """Request pieces, and report the newly received pieces if the neighbour needs to know."""
         with self._sending, suppress(LinkBroken):
             got = self._shared.arrived_since(self._told) if self.wants_news else ()
             if pieces or got:
                 self._told += len(got)
-                self.link.send(m.encode(m.Ask(pieces, urgent, got)))
+                self.link.send(m.encode(m.Ask(pieces, got=got)))
 
     def unask(self, piece: int) -> None:
         """Cancel the request for a piece."""

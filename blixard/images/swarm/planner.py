@@ -84,7 +84,6 @@ class Planner:
         self._nearby_at = 0.0  # when a nearby neighbour last delivered a piece
         self._allowance = allowance or Allowance(None, 0.0)
         self.missing = missing
-        self.urgent = 0
         self.neighbours: dict[str, Neighbour] = {}
         self._asked = 0
         self._stuck = 0  # pieces requested only from silent neighbours
@@ -114,10 +113,6 @@ class Planner:
         new = pieces & ~neighbour.has
         neighbour.has |= new
         self._rarity.add(new)
-
-    def hurry(self, pieces: int) -> None:
-        """Mark pieces as urgent, so that they are requested before all others."""
-        self.urgent |= pieces & self.missing
 
     def ask(self, node: str, now: float, *, again: bool = False) -> list[int]:
         """Return the pieces to request from a neighbour now, and record them as requested.
@@ -153,12 +148,12 @@ class Planner:
     def is_supplied(self, node: str) -> bool:
         """Return whether the next request can be delayed, because batched requests are cheaper.
 
-        That is so if the neighbour is busy and has more unrequested pieces, none of them urgent.
+        That is so if the neighbour is busy and has more unrequested pieces.
         """
         neighbour = self.neighbours[node]
         fresh = neighbour.has & self.missing & ~self._asked
         is_busy = len(neighbour.asked) > self._ahead(neighbour) * SUPPLIED
-        return is_busy and fresh > 0 and not fresh & self.urgent
+        return is_busy and fresh > 0
 
     def _ahead(self, neighbour: Neighbour) -> int:
         """Return a neighbour's request window: the number of requests to keep outstanding."""
@@ -182,7 +177,6 @@ class Planner:
                 self._settle(owed)
         bit = 1 << piece
         self.missing &= ~bit
-        self.urgent &= ~bit
         if not self._asked & bit:
             return []
         self._asked ^= bit
@@ -207,10 +201,10 @@ class Planner:
         return neighbour.heard_at if neighbour.asked else None
 
     def _choose(self, fresh: int, room: int, spread: int) -> list[int]:
-        """Choose urgent pieces, then the rarest, roughly in order so that hashing can keep up."""
+        """Choose the rarest pieces, roughly in order so that hashing can keep up."""
         chosen: list[int] = []
         while fresh and len(chosen) < room:
-            among = fresh & self.urgent or self._rarity.rarest(fresh)
+            among = self._rarity.rarest(fresh)
             while among and len(chosen) < room:
                 piece = self._draw(among, spread)
                 chosen.append(piece)

@@ -63,14 +63,6 @@ def test_the_first_piece_comes_alone_where_it_tells_of_the_wire() -> None:
     assert len(planner.ask("a", 1.0)) == 2
 
 
-def test_what_somebody_waits_for_goes_before_all() -> None:
-    planner = Planner((1 << 100) - 1)
-    planner.join("a", 0.0)
-    planner.offered("a", (1 << 100) - 1)
-    planner.hurry(1 << 77)
-    assert planner.ask("a", 0.0)[0] == 77
-
-
 def test_a_piece_that_takes_too_long_is_asked_of_another() -> None:
     planner = Planner(0b1)
     for node in ("a", "b"):
@@ -148,8 +140,6 @@ def test_a_neighbour_that_has_much_to_give_is_not_asked_for_each_piece() -> None
     assert asks < 150
     planner.ask("a", now)
     assert planner.is_supplied("a")
-    planner.hurry(planner.missing)
-    assert not planner.is_supplied("a"), "somebody waits"
 
 
 def test_copies_begin_with_other_pieces() -> None:
