@@ -54,11 +54,11 @@ class SnapshotFiles:
     def load(self, uuid: str) -> dict[str, Kept]:
         """Return a domain's snapshots by name, skipping any that are removed concurrently."""
         kept = []
-        with file_errors("reading fake snapshots"):
-            with suppress(FileNotFoundError):  # the domain's directory is being removed
-                for file in sorted(self._directory(uuid).glob("*.json")):
-                    with suppress(FileNotFoundError):
-                        kept.append(msgspec.json.decode(file.read_bytes(), type=Kept))
+        # The domain's directory is missing while the domain is being removed.
+        with file_errors("reading fake snapshots"), suppress(FileNotFoundError):
+            for file in sorted(self._directory(uuid).glob("*.json")):
+                with suppress(FileNotFoundError):
+                    kept.append(msgspec.json.decode(file.read_bytes(), type=Kept))
         return {snapshot.name: snapshot for snapshot in kept}
 
     def save(self, uuid: str, kept: Kept) -> None:

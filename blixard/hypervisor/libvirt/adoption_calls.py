@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -24,22 +25,22 @@ from blixard.model.foreign import ForeignDomain
 from blixard.model.image import ImageFormat
 
 
+@dataclass(frozen=True)
 class AdoptionCalls:
     """Lists, exports and discards the domains that this backend does not manage."""
 
-    def __init__(self, client: LibvirtClient) -> None:
-        self._client = client
+    client: LibvirtClient
 
     async def foreign(self, left: Left = nothing_left) -> tuple[ForeignDomain, ...]:
-        query = partial(foreign.foreign, owner=self._client.owner, left=left)
-        return await self._client.guests.call("list foreign domains", query)
+        query = partial(foreign.foreign, owner=self.client.owner, left=left)
+        return await self.client.guests.call("list foreign domains", query)
 
     async def describe(self, name: str, left: Left = nothing_left) -> tuple[ForeignDomain, Machine]:
-        query = partial(foreign.describe, name=name, owner=self._client.owner, left=left)
-        return await self._client.guests.call(f"look at domain {name}", query)
+        query = partial(foreign.describe, name=name, owner=self.client.owner, left=left)
+        return await self.client.guests.call(f"look at domain {name}", query)
 
     async def tpm_of(self, uuid: str) -> bytes:
-        file = tpm_state.file_of(check_uuid(uuid), self._client.tpm_states)
+        file = tpm_state.file_of(check_uuid(uuid), self.client.tpm_states)
         return await asyncio.to_thread(nvram_tpm.read, file)
 
     async def export_foreign(
@@ -57,7 +58,7 @@ class AdoptionCalls:
         return ImageFormat.QCOW2 if complete else None
 
     async def discard_foreign(self, name: str, left: Left) -> None:
-        remove = partial(foreign.discard, name=name, owner=self._client.owner, left=left)
-        directory = await self._client.guests.call(f"remove domain {name}", remove)
-        await asyncio.to_thread(tpm_state.remove, Path(directory).name, self._client.tpm_states)
+        remove = partial(foreign.discard, name=name, owner=self.client.owner, left=left)
+        directory = await self.client.guests.call(f"remove domain {name}", remove)
+        await asyncio.to_thread(tpm_state.remove, Path(directory).name, self.client.tpm_states)
         await remove_storage(directory)

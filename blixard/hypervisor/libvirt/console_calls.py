@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from functools import partial
 
 from blixard.hypervisor.contract.backend import (
@@ -16,19 +17,17 @@ from blixard.hypervisor.libvirt.guest.console import LibvirtConsole
 from blixard.hypervisor.libvirt.guest.display import Handover, LibvirtDisplay, hand_display
 
 
+@dataclass(frozen=True)
 class ConsoleCalls:
     """Opens streams to a guest's serial console and display."""
 
-    def __init__(self, client: LibvirtClient) -> None:
-        self._client = client
+    client: LibvirtClient
 
     async def console(self, uuid: str, *, force: bool = False) -> ConsoleStream:
         check_uuid(uuid)
-        console = LibvirtConsole(
-            self._client.uri, uuid, timeout_seconds=self._client.timeout_seconds
-        )
+        console = LibvirtConsole(self.client.uri, uuid, timeout_seconds=self.client.timeout_seconds)
         try:
-            await console.open(self._client.owner, force=force)
+            await console.open(self.client.owner, force=force)
         except BaseException:
             await console.close()
             raise
@@ -37,9 +36,9 @@ class ConsoleCalls:
     async def display(self, uuid: str) -> DisplayStream:
         check_uuid(uuid)
         handover = Handover()
-        hand = partial(hand_display, uuid=uuid, owner=self._client.owner, handover=handover)
+        hand = partial(hand_display, uuid=uuid, owner=self.client.owner, handover=handover)
         try:
-            await self._client.guests.call(f"open the display of domain {uuid}", hand)
+            await self.client.guests.call(f"open the display of domain {uuid}", hand)
             return await LibvirtDisplay.over(handover.take())
         finally:
             handover.give_up()

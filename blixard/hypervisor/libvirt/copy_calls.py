@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -28,27 +29,27 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
 
 
+@dataclass(frozen=True)
 class CopyCalls:
     """Copies disks to a new domain or to an image file."""
 
-    def __init__(self, client: LibvirtClient, clones: Clones, networks: NetworkTable) -> None:
-        self._client = client
-        self._clones = clones
-        self._networks = networks
+    client: LibvirtClient
+    clones: Clones
+    networks: NetworkTable
 
     async def copy_disk(self, domain: Domain, source: str, proceed: Proceed) -> bool:
-        check_domain(domain, self._networks.names)
+        check_domain(domain, self.networks.names)
         check_uuid(source)
-        return await self._client.serial.run(source, self._copy_disk(domain, source, proceed))
+        return await self.client.serial.run(source, self._copy_disk(domain, source, proceed))
 
     async def clone_disks(self, domain: Domain, original: Original, proceed: Proceed) -> bool:
-        check_domain(domain, self._networks.names)
+        check_domain(domain, self.networks.names)
         check_original(original)
-        return await self._clones.clone(domain, original, proceed)
+        return await self.clones.clone(domain, original, proceed)
 
     async def export_disk(self, uuid: str, fd: int, proceed: Proceed) -> ImageFormat | None:
         check_uuid(uuid)
-        complete = await self._client.serial.run(uuid, self._export_disk(uuid, fd, proceed))
+        complete = await self.client.serial.run(uuid, self._export_disk(uuid, fd, proceed))
         return ImageFormat.QCOW2 if complete else None
 
     async def _copy_disk(self, domain: Domain, source: str, proceed: Proceed) -> bool:
@@ -65,5 +66,5 @@ class CopyCalls:
         return await flatten(path, header.size_bytes, fd, proceed=proceed, own=True)
 
     async def _root_disk(self, uuid: str) -> Path:
-        find = partial(names.disk_to_copy, uuid=uuid, owner=self._client.owner)
-        return Path(await self._client.connection.call(f"look at the disk of domain {uuid}", find))
+        find = partial(names.disk_to_copy, uuid=uuid, owner=self.client.owner)
+        return Path(await self.client.connection.call(f"look at the disk of domain {uuid}", find))

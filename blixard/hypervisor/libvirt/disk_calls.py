@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -17,17 +18,17 @@ from blixard.hypervisor.libvirt.domain import lifecycle as domains
 from blixard.model.errors import BlixardError, Code
 
 
+@dataclass(frozen=True)
 class DiskCalls:
     """Grows root disks, and creates, grows and removes volumes."""
 
-    def __init__(self, client: LibvirtClient, readings: Readings) -> None:
-        self._client = client
-        self._readings = readings
+    client: LibvirtClient
+    readings: Readings
 
     async def grow_disk(self, uuid: str, size_bytes: int) -> None:
         check_uuid(uuid)
         check_size("size_bytes", size_bytes)
-        await self._client.serial.run(uuid, self._grow_disk(uuid, size_bytes))
+        await self.client.serial.run(uuid, self._grow_disk(uuid, size_bytes))
 
     async def create_volume(self, path: str, size_bytes: int) -> None:
         check_size("size_bytes", size_bytes)
@@ -41,29 +42,27 @@ class DiskCalls:
         check_size("size_bytes", size_bytes)
         file = Path(check_path("path", path))
         if uuid:
-            await self._client.serial.run(
+            await self.client.serial.run(
                 check_uuid(uuid), self._grow_volume(file, size_bytes, uuid)
             )
         else:
             await uninterrupted(self._grow_volume(file, size_bytes, uuid))
 
     async def remove_volume(self, path: str) -> None:
-        await self._readings.before_writing(path)
+        await self.readings.before_writing(path)
         await asyncio.to_thread(volume_files.remove_volume, Path(check_path("path", path)))
 
     async def _grow_disk(self, uuid: str, size_bytes: int) -> None:
-        grow = partial(
-            domains.grow_disk, uuid=uuid, owner=self._client.owner, size_bytes=size_bytes
-        )
+        grow = partial(domains.grow_disk, uuid=uuid, owner=self.client.owner, size_bytes=size_bytes)
         operation = f"grow the disk of domain {uuid}"
         short = partial(
-            domains.is_shorter, uuid=uuid, owner=self._client.owner, size_bytes=size_bytes
+            domains.is_shorter, uuid=uuid, owner=self.client.owner, size_bytes=size_bytes
         )
-        if not await self._client.guests.call(operation, short):
+        if not await self.client.guests.call(operation, short):
             return
-        await self._readings.before_change(uuid, "a disk grows")
-        await saved_memory.erase(self._client.guests, uuid, self._client.owner)
-        if path := await self._client.guests.call(operation, grow):
+        await self.readings.before_change(uuid, "a disk grows")
+        await saved_memory.erase(self.client.guests, uuid, self.client.owner)
+        if path := await self.client.guests.call(operation, grow):
             await grow_overlay(Path(path), size_bytes)
 
     async def _grow_volume(self, path: Path, size_bytes: int, uuid: str) -> None:
@@ -71,20 +70,20 @@ class DiskCalls:
             return
         if uuid:
             try:
-                await self._readings.before_change(uuid, "a disk grows")
-                await saved_memory.erase(self._client.guests, uuid, self._client.owner, str(path))
+                await self.readings.before_change(uuid, "a disk grows")
+                await saved_memory.erase(self.client.guests, uuid, self.client.owner, str(path))
             except BlixardError as error:
                 if error.code is not Code.NOT_FOUND:
                     raise
             grow = partial(
                 domains.grow_volume,
                 uuid=uuid,
-                owner=self._client.owner,
+                owner=self.client.owner,
                 path=str(path),
                 size_bytes=size_bytes,
             )
-            if await self._client.guests.call(f"grow the volume {path}", grow):
+            if await self.client.guests.call(f"grow the volume {path}", grow):
                 return
-        await self._readings.before_writing(str(path))
+        await self.readings.before_writing(str(path))
         await bitmap_files.drop(path, bitmap_files.broken)
         await grow_overlay(path, size_bytes)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -33,101 +34,92 @@ from blixard.hypervisor.libvirt.xml.domain import Cache, domain_xml
 from blixard.hypervisor.networks.table import NetworkTable
 
 
+@dataclass(frozen=True)
 class DomainCalls:
     """Writes domain definitions, and creates and removes the storage that belongs to them."""
 
-    def __init__(
-        self,
-        client: LibvirtClient,
-        monitor: DomainMonitor,
-        jobs: Jobs,
-        readings: Readings,
-        listeners: MigrationListeners,
-        accelerator: Accelerator,
-        networks: NetworkTable,
-    ) -> None:
-        self._client = client
-        self._monitor = monitor
-        self._jobs = jobs
-        self._readings = readings
-        self._listeners = listeners
-        self._accelerator = accelerator
-        self._networks = networks
+    client: LibvirtClient
+    monitor: DomainMonitor
+    jobs: Jobs
+    readings: Readings
+    listeners: MigrationListeners
+    accelerator: Accelerator
+    networks: NetworkTable
 
     async def define(self, domain: Domain) -> None:
-        check_domain(domain, self._networks.names)
-        await self._client.serial.run(domain.uuid, self.define_unlocked(domain))
+        check_domain(domain, self.networks.names)
+        await self.client.serial.run(domain.uuid, self.define_unlocked(domain))
 
     async def define_unlocked(self, domain: Domain, known: str = "") -> None:
         """Define a domain without taking its lock.
 
         :param known: the domain's definition on the source of an offline migration.
         """
-        name = await self._client.guests.call(
-            "check names", partial(lookup.check_identity, domain=domain, owner=self._client.owner)
+        name = await self.client.guests.call(
+            "check names", partial(lookup.check_identity, domain=domain, owner=self.client.owner)
         )
         domain = replace(domain, name=name)
-        await self._readings.before_plugs(domain, on=False)
+        await self.readings.before_plugs(domain, on=False)
         async with prepared_storage(domain, ensure_overlay):
-            await asyncio.to_thread(tpm_state.prepare, domain, self._client.tpm_states)
+            await asyncio.to_thread(tpm_state.prepare, domain, self.client.tpm_states)
             cache = await _cache(domain)
-            xml = domain_xml(domain, self._accelerator, cache, self._client.owner, self._networks)
+            xml = domain_xml(domain, self.accelerator, cache, self.client.owner, self.networks)
             define = partial(
                 domains.define,
                 domain=domain,
                 xml=xml,
-                owner=self._client.owner,
-                network=self._networks.nat_name,
+                owner=self.client.owner,
+                network=self.networks.nat_name,
                 known=known,
             )
-            await self._client.guests.call(f"define domain {domain.uuid}", define)
-        self._monitor.add(domain.uuid)
-        self._monitor.watch_addresses(domain)
+            await self.client.guests.call(f"define domain {domain.uuid}", define)
+        self.monitor.add(domain.uuid)
+        self.monitor.watch_addresses(domain)
 
     async def update(self, domain: Domain) -> None:
-        check_domain(domain, self._networks.names)
-        self._monitor.watch_addresses(domain)
+        check_domain(domain, self.networks.names)
+        self.monitor.watch_addresses(domain)
         act = partial(
             update,
             domain=domain,
-            owner=self._client.owner,
-            networks=self._networks,
+            owner=self.client.owner,
+            networks=self.networks,
             cache=await _cache(domain),
         )
 
         async def in_its_turn() -> None:
-            await self._readings.before_plugs(domain, on=True)
-            await self._client.guests.call(f"update domain {domain.uuid}", act)
+            await self.readings.before_plugs(domain, on=True)
+            await self.client.guests.call(f"update domain {domain.uuid}", act)
 
-        await self._client.serial.run(domain.uuid, in_its_turn())
+        await self.client.serial.run(domain.uuid, in_its_turn())
 
     async def rename(self, uuid: str, name: str) -> None:
         act = partial(names.rename, name=check_name(name))
-        await self._client.call_serialized(self._client.guests, f"rename domain {uuid}", uuid, act)
+        await self.client.call_serialized(self.client.guests, f"rename domain {uuid}", uuid, act)
 
     async def undefine(self, uuid: str, directory: str) -> None:
         check_uuid(uuid)
         check_directory(directory)
-        await self._client.serial.run(uuid, self._undefine(uuid, directory))
+        await self.client.serial.run(uuid, self._undefine(uuid, directory))
 
     async def _undefine(self, uuid: str, directory: str) -> None:
-        await self._listeners.close(uuid)
-        await self._readings.free_files(uuid, "the domain is removed")
-        await self._client.ends.call(
+        await self.listeners.close(uuid)
+        await self.readings.free_files(uuid, "the domain is removed")
+        await self.client.ends.call(
             f"undefine domain {uuid}",
             partial(
                 domains.undefine,
                 uuid=uuid,
                 directory=directory,
-                owner=self._client.owner,
-                network=self._networks.nat_name,
-                macs=self._monitor.macs(uuid),
+                owner=self.client.owner,
+                network=self.networks.nat_name,
+                macs=self.monitor.macs(uuid),
             ),
         )
-        await self._jobs.turns.end(uuid, "the domain is removed")
+        await self.jobs.turns.end(uuid, "the domain is removed")
         await remove_storage(directory)
-        await asyncio.to_thread(tpm_state.remove, uuid, self._client.tpm_states)
-        self._monitor.remove(uuid)
+        await asyncio.to_thread(tpm_state.remove, uuid, self.client.tpm_states)
+        self.monitor.remove(uuid)
 
 
 async def _cache(domain: Domain) -> Cache:

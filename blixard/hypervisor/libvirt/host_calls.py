@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from functools import partial
 
 from blixard.hypervisor.contract.backend import (
@@ -20,28 +21,24 @@ from blixard.hypervisor.libvirt.networks.host import offered
 from blixard.hypervisor.networks.table import NetworkTable
 
 
+@dataclass(frozen=True)
 class HostCalls:
     """Describes the host, and maintains the DNS records of its NAT network."""
 
-    def __init__(
-        self, client: LibvirtClient, accelerator: Accelerator, networks: NetworkTable
-    ) -> None:
-        self._client = client
-        self._accelerator = accelerator
-        self._networks = networks
+    client: LibvirtClient
+    accelerator: Accelerator
+    networks: NetworkTable
 
     async def facts(self) -> HostFacts:
-        found = await self._client.connection.call("describe the host", observing.host)
-        describe_cpu = partial(host_cpu.offer, accelerator=self._accelerator)
-        offer = await self._client.connection.call("describe the host's CPU", describe_cpu)
-        describe_networks = partial(offered, table=self._networks, owner=self._client.owner)
-        subnet, mtus = await self._client.connection.call(
-            "describe the networks", describe_networks
-        )
+        found = await self.client.connection.call("describe the host", observing.host)
+        describe_cpu = partial(host_cpu.offer, accelerator=self.accelerator)
+        offer = await self.client.connection.call("describe the host's CPU", describe_cpu)
+        describe_networks = partial(offered, table=self.networks, owner=self.client.owner)
+        subnet, mtus = await self.client.connection.call("describe the networks", describe_networks)
         return HostFacts(
             cpus=found.cpus,
             memory_mib=found.memory_mib,
-            accelerator=self._accelerator,
+            accelerator=self.accelerator,
             hypervisor=f"QEMU {_version(found.hypervisor_version)}",
             library=f"libvirt {_version(found.library_version)}",
             offer=offer,
@@ -52,9 +49,9 @@ class HostCalls:
     async def name_guests(self, names: Mapping[str, str]) -> None:
         check_names(names)
         keep = partial(
-            keep_names, name=self._networks.nat_name, owner=self._client.owner, names=names
+            keep_names, name=self.networks.nat_name, owner=self.client.owner, names=names
         )
-        await self._client.connection.call("name the guests on nat", keep)
+        await self.client.connection.call("name the guests on nat", keep)
 
 
 def _version(number: int) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from functools import partial
 
 import structlog
@@ -21,37 +22,31 @@ PRESS_SECONDS = 5.0
 _log = structlog.get_logger(__name__)
 
 
+@dataclass(frozen=True)
 class PowerCalls:
     """Starts, stops, pauses and resets guests."""
 
-    def __init__(
-        self,
-        client: LibvirtClient,
-        monitor: DomainMonitor,
-        readings: Readings,
-        networks: NetworkTable,
-    ) -> None:
-        self._client = client
-        self._monitor = monitor
-        self._readings = readings
-        self._networks = networks
+    client: LibvirtClient
+    monitor: DomainMonitor
+    readings: Readings
+    networks: NetworkTable
 
     async def start(self, uuid: str) -> None:
         boot = partial(
-            domains.start, uuid=check_uuid(uuid), owner=self._client.owner, networks=self._networks
+            domains.start, uuid=check_uuid(uuid), owner=self.client.owner, networks=self.networks
         )
 
         async def in_its_turn() -> None:
-            await self._readings.free_files(uuid, "the guest is started")
-            await self._client.guests.call(f"start domain {uuid}", boot)
+            await self.readings.free_files(uuid, "the guest is started")
+            await self.client.guests.call(f"start domain {uuid}", boot)
 
-        await self._client.serial.run(uuid, in_its_turn())
+        await self.client.serial.run(uuid, in_its_turn())
 
     async def shutdown(self, uuid: str) -> None:
         operation = f"shut down domain {uuid}"
         try:
-            await self._client.call_serialized(
-                self._client.guests, operation, uuid, domains.shutdown, seconds=PRESS_SECONDS
+            await self.client.call_serialized(
+                self.client.guests, operation, uuid, domains.shutdown, seconds=PRESS_SECONDS
             )
         except BlixardError as error:
             # Treat a hung QEMU as a guest that ignores the button, so that callers do not wait.
@@ -60,26 +55,26 @@ class PowerCalls:
             _log.info("the QEMU of domain %s does not answer its power button", uuid)
 
     async def destroy(self, uuid: str) -> None:
-        await self._client.call_serialized(
-            self._client.ends, f"destroy domain {uuid}", uuid, domains.destroy
+        await self.client.call_serialized(
+            self.client.ends, f"destroy domain {uuid}", uuid, domains.destroy
         )
-        self._monitor.forget_agent(uuid)  # else the next boot would inherit this agent state
+        self.monitor.forget_agent(uuid)  # else the next boot would inherit this agent state
 
     async def pause(self, uuid: str) -> None:
-        await self._client.call_serialized(
-            self._client.guests, f"pause domain {uuid}", uuid, domains.pause
+        await self.client.call_serialized(
+            self.client.guests, f"pause domain {uuid}", uuid, domains.pause
         )
 
     async def resume(self, uuid: str) -> None:
-        await self._client.call_serialized(
-            self._client.guests, f"resume domain {uuid}", uuid, domains.resume
+        await self.client.call_serialized(
+            self.client.guests, f"resume domain {uuid}", uuid, domains.resume
         )
 
     async def reset(self, uuid: str) -> None:
-        await self._client.call_serialized(
-            self._client.guests, f"reset domain {uuid}", uuid, domains.reset
+        await self.client.call_serialized(
+            self.client.guests, f"reset domain {uuid}", uuid, domains.reset
         )
 
     async def _is_held_up(self, uuid: str) -> bool:
-        query = partial(lookup.is_held_up, uuid=uuid, owner=self._client.owner)
-        return await self._client.connection.call(f"look at domain {uuid}", query)
+        query = partial(lookup.is_held_up, uuid=uuid, owner=self.client.owner)
+        return await self.client.connection.call(f"look at domain {uuid}", query)

@@ -6,6 +6,7 @@ import asyncio
 import shutil
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack, suppress
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from tempfile import NamedTemporaryFile
@@ -41,25 +42,18 @@ from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
 
 
+@dataclass(frozen=True)
 class IncomingMigrations:
     """Prepares this host for a domain, and receives the files that libvirt does not migrate.
 
     :param define: defines a domain without taking its lock, given its definition on the source.
     """
 
-    def __init__(
-        self,
-        client: LibvirtClient,
-        monitor: DomainMonitor,
-        listeners: MigrationListeners,
-        define: Callable[[Domain, str], Awaitable[None]],
-        networks: NetworkTable,
-    ) -> None:
-        self._client = client
-        self._monitor = monitor
-        self._listeners = listeners
-        self._define = define
-        self._networks = networks
+    client: LibvirtClient
+    monitor: DomainMonitor
+    listeners: MigrationListeners
+    define: Callable[[Domain, str], Awaitable[None]]
+    networks: NetworkTable
 
     async def receive(
         self,
@@ -69,44 +63,44 @@ class IncomingMigrations:
         *,
         live: bool = True,
     ) -> Berth:
-        check_domain(domain, self._networks.names)
+        check_domain(domain, self.networks.names)
         work = self._receive(domain, volume_bytes, sockets, live=live)
-        return await self._client.serial.run(domain.uuid, work)
+        return await self.client.serial.run(domain.uuid, work)
 
     async def has_arrived(self, uuid: str, *, persist: bool = True) -> bool:
         check_uuid(uuid)
-        query = partial(migration.has_arrived, uuid=uuid, owner=self._client.owner, persist=persist)
-        if (reception := self._listeners.offline.get(uuid)) is not None and not reception.whole:
+        query = partial(migration.has_arrived, uuid=uuid, owner=self.client.owner, persist=persist)
+        if (reception := self.listeners.offline.get(uuid)) is not None and not reception.whole:
             return False
-        return await self._client.guests.call(f"look for domain {uuid}", query)
+        return await self.client.guests.call(f"look for domain {uuid}", query)
 
     async def _receive(
         self, domain: Domain, volume_bytes: Mapping[str, int], sockets: Sockets, *, live: bool
     ) -> Berth:
-        await self._listeners.close(domain.uuid)
-        free = partial(migration.check_free, uuid=domain.uuid, owner=self._client.owner)
-        await self._client.connection.call(f"look for domain {domain.uuid}", free)
+        await self.listeners.close(domain.uuid)
+        free = partial(migration.check_free, uuid=domain.uuid, owner=self.client.owner)
+        await self.client.connection.call(f"look for domain {domain.uuid}", free)
         remove = partial(
             domains.undefine,
             uuid=domain.uuid,
             directory=domain.directory,
-            owner=self._client.owner,
-            network=self._networks.nat_name,
+            owner=self.client.owner,
+            network=self.networks.nat_name,
         )
-        await self._client.ends.call(f"remove what is left of domain {domain.uuid}", remove)
+        await self.client.ends.call(f"remove what is left of domain {domain.uuid}", remove)
         await remove_storage(domain.directory)
-        await asyncio.to_thread(tpm_state.remove, domain.uuid, self._client.tpm_states)
-        await asyncio.to_thread(tpm_state.prepare, domain, self._client.tpm_states)
-        cards = {nic.mac: card(nic, self._networks) for nic in domain.nics}
+        await asyncio.to_thread(tpm_state.remove, domain.uuid, self.client.tpm_states)
+        await asyncio.to_thread(tpm_state.prepare, domain, self.client.tpm_states)
+        cards = {nic.mac: card(nic, self.networks) for nic in domain.nics}
         make_ready = partial(
             prepare,
             cards=cards.values(),
-            table=self._networks,
-            owner=self._client.owner,
+            table=self.networks,
+            owner=self.client.owner,
             addresses=kept_addresses(domain.nics),
         )
-        await self._client.guests.call("prepare the networks", make_ready)
-        self._monitor.set_macs(domain.uuid, cards)
+        await self.client.guests.call("prepare the networks", make_ready)
+        self.monitor.set_macs(domain.uuid, cards)
         berth = Berth(
             name=domain.name,
             directory=domain.directory,
@@ -115,14 +109,14 @@ class IncomingMigrations:
             drivers_path="" if domain.drivers is None else domain.drivers.path,
             volumes={disk.name: disk.path for disk in domain.disks},
             cards={mac: (nic_card.kind, nic_card.source) for mac, nic_card in cards.items()},
-            owner=self._client.owner,
+            owner=self.client.owner,
             direct_io=await asyncio.to_thread(_direct_io, domain),
             live=live,
         )
         await self._make_way(domain.uuid, sockets)
-        self._monitor.add(domain.uuid)
+        self.monitor.add(domain.uuid)
         if live:
-            self._monitor.expect_clock_lag(domain.uuid)  # its clock will lag after the downtime
+            self.monitor.expect_clock_lag(domain.uuid)  # its clock will lag after the downtime
             await self._make_disks(domain, volume_bytes)
             self._expect_history(domain, sockets)
         else:
@@ -137,8 +131,8 @@ class IncomingMigrations:
                 await create_volume(Path(disk.path), volume_bytes[disk.name])
 
     async def _make_way(self, uuid: str, sockets: Sockets) -> None:
-        self._listeners.sockets[uuid] = sockets
-        uid, gid = await self._client.connection.call(
+        self.listeners.sockets[uuid] = sockets
+        uid, gid = await self.client.connection.call(
             "tell who runs guests", migration.process_owner
         )
         await asyncio.to_thread(migration_sockets.make_directory, sockets, uid=uid, gid=gid)
@@ -151,7 +145,7 @@ class IncomingMigrations:
                 await asyncio.to_thread(make_directory, Path(disk.path).parent)
             place = partial(offline_files.place_of, domain=domain)
             take_in = partial(self._take_in, domain, berth)
-            self._listeners.offline[domain.uuid] = Reception(
+            self.listeners.offline[domain.uuid] = Reception(
                 sockets.files,
                 place,
                 take_in,
@@ -175,7 +169,7 @@ class IncomingMigrations:
             return any(file.name.startswith(offline_files.VOLUME) for file in letter.files)
 
         met = partial(socket_path.unlink, missing_ok=True)
-        self._listeners.live[domain.uuid] = Reception(
+        self.listeners.live[domain.uuid] = Reception(
             sockets.files, place, settle, met=met, more=more
         )
 
@@ -189,23 +183,23 @@ class IncomingMigrations:
         try:
             await self._complete(domain, berth, notes)
         except BlixardError:
-            forget = partial(offline_files.let_go, uuid=domain.uuid, owner=self._client.owner)
+            forget = partial(offline_files.let_go, uuid=domain.uuid, owner=self.client.owner)
             with suppress(BlixardError):  # the domain may not be defined yet
-                await self._client.guests.call(f"forget domain {domain.uuid}", forget)
+                await self.client.guests.call(f"forget domain {domain.uuid}", forget)
             raise
 
     async def _complete(self, domain: Domain, berth: Berth, notes: offline_files.Baggage) -> None:
         uuid = domain.uuid
-        await self._define(domain, notes.definition)
+        await self.define(domain, notes.definition)
         snapshots = partial(
-            offline_files.define_snapshots, uuid=uuid, owner=self._client.owner, baggage=notes
+            offline_files.define_snapshots, uuid=uuid, owner=self.client.owner, baggage=notes
         )
-        await self._client.guests.call(f"define the snapshots of domain {uuid}", snapshots)
+        await self.client.guests.call(f"define the snapshots of domain {uuid}", snapshots)
         memory = offline_files.place_of(offline_files.MEMORY, domain)
         if await asyncio.to_thread(memory.exists):
-            await asyncio.to_thread(shutil.move, memory, file_of(domain.name, self._client.saves))
+            await asyncio.to_thread(shutil.move, memory, file_of(domain.name, self.client.saves))
             settle = partial(offline_files.settle_memory, name=domain.name, berth=berth)
-            await self._client.guests.call(f"settle the memory of domain {uuid}", settle)
+            await self.client.guests.call(f"settle the memory of domain {uuid}", settle)
 
 
 async def _no_overlay(overlay: Overlay) -> bool:

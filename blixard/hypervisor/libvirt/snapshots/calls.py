@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from functools import partial
 
 from blixard.hypervisor.contract.snapshots import SeenSnapshot, check_order, check_snapshot
@@ -14,22 +15,20 @@ from blixard.hypervisor.libvirt.snapshots import operations as snapshots
 from blixard.hypervisor.networks.table import NetworkTable
 
 
+@dataclass(frozen=True)
 class SnapshotCalls:
     """Lists, takes, deletes and reverts to snapshots."""
 
-    def __init__(
-        self, client: LibvirtClient, jobs: Jobs, readings: Readings, networks: NetworkTable
-    ) -> None:
-        self._client = client
-        self._jobs = jobs
-        self._readings = readings
-        self._networks = networks
+    client: LibvirtClient
+    jobs: Jobs
+    readings: Readings
+    networks: NetworkTable
 
     async def snapshots(self, uuid: str) -> tuple[SeenSnapshot, ...]:
         list_snapshots = partial(
-            snapshots.snapshots, uuid=check_uuid(uuid), owner=self._client.owner
+            snapshots.snapshots, uuid=check_uuid(uuid), owner=self.client.owner
         )
-        return await self._client.connection.call(
+        return await self.client.connection.call(
             f"list the snapshots of domain {uuid}", list_snapshots
         )
 
@@ -43,28 +42,28 @@ class SnapshotCalls:
 
     async def revert_note(self, uuid: str, order: int) -> None:
         note = partial(snapshots.note_revert, order=check_order(order))
-        await self._client.call_serialized(
-            self._client.guests, f"note a revert of domain {uuid}", uuid, note
+        await self.client.call_serialized(
+            self.client.guests, f"note a revert of domain {uuid}", uuid, note
         )
 
     async def snapshot_revert(self, uuid: str, name: str, *, run: bool | None = None) -> None:
         named = check_snapshot(name)
-        act = partial(snapshots.revert, name=named, run=run, networks=self._networks)
+        act = partial(snapshots.revert, name=named, run=run, networks=self.networks)
         await self._long(f"revert domain {uuid} to snapshot {name!r}", uuid, act, back_to=name)
 
     async def _long(
         self, operation: str, uuid: str, function: Function, *, back_to: str = ""
     ) -> None:
-        act = partial(function, uuid=check_uuid(uuid), owner=self._client.owner)
+        act = partial(function, uuid=check_uuid(uuid), owner=self.client.owner)
 
         async def in_its_turn() -> None:
             if back_to:
-                await self._readings.before_revert(uuid, back_to)
+                await self.readings.before_revert(uuid, back_to)
             else:
-                await self._jobs.make_way(uuid, "a snapshot is taken or deleted")
-            await self._client.memories.call(
+                await self.jobs.make_way(uuid, "a snapshot is taken or deleted")
+            await self.client.memories.call(
                 operation, act, timeout_seconds=snapshots.TIMEOUT_SECONDS
             )
 
         # A stopping daemon does not wait: libvirtd finishes, and the next daemon sees the result.
-        await self._client.serial.run(uuid, in_its_turn(), cut=True)
+        await self.client.serial.run(uuid, in_its_turn(), cut=True)
