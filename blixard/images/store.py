@@ -6,8 +6,6 @@ disagree with the file. An image is added atomically, and its content never chan
 
 from __future__ import annotations
 
-import asyncio
-import logging
 import os
 import stat
 import time
@@ -15,16 +13,18 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import structlog
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.fileio.sync import sync_directory
 from blixard.images.blobs import incoming_files, manifests
 from blixard.images.blobs.errors import storage_errors
-from blixard.images.blobs.layout import Layout, check_sha256, set_mark, sync_directory
+from blixard.images.blobs.layout import Layout, check_sha256, set_mark
 from blixard.images.blobs.leases import Holds
 from blixard.images.blobs.space import Reservation
-from blixard.images.blobs.stored import StoredImage, read, read_all
+from blixard.images.blobs.stored import StoredImage, read
 from blixard.images.blobs.usage import Room
 from blixard.images.blobs.verify import Progress, Step, at_once, last_verified, note, rehashed
 from blixard.images.formats import containers
@@ -39,7 +39,7 @@ from blixard.images.importing.resume import Keeping, Kept
 from blixard.images.importing.upload import Examine, Upload
 from blixard.model.errors import BlixardError, Code, invalid
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class ImageStore:
@@ -223,7 +223,7 @@ class ImageStore:
     async def list(self) -> tuple[StoredImage, ...]:
         """Return all images, ordered by hash. An image with a bad header is logged and omitted."""
         with storage_errors(self.root, "list the images"):
-            return await in_thread(lambda: read_all(self._layout))
+            return await in_thread(lambda: _read_all(self._layout))
 
     async def delete(self, sha256: str) -> bool:
         """Remove an image; return False if the image did not exist.
@@ -377,8 +377,7 @@ class ImageStore:
                 raise
             return replace(image, source=replace(await hashing, form=layers))
         finally:
-            hashing.cancel()
-            await asyncio.wait({hashing})
+            await cancel_and_wait(hashing)
 
 
 def _is_read_in_place(fd: int, declared_format: str) -> bool:
@@ -407,3 +406,20 @@ def _remove(layout: Layout, path: Path) -> None:
     set_mark(layout.damage_mark(path.name), False)
     layout.verified_stamp(path.name).unlink(missing_ok=True)
     manifests.remove(layout, path.name)
+
+
+def _read_all(layout: Layout) -> tuple[StoredImage, ...]:
+    """Return all images, ordered by hash. An image with a bad header is logged and omitted.
+
+    Blocking; raises OSError.
+    """
+    images = []
+    for path in layout.find_images():
+        try:
+            image = read(layout, path)
+        except BlixardError as error:
+            _log.error("image left out of the list: %s", error)
+            continue
+        if image is not None:
+            images.append(image)
+    return tuple(images)

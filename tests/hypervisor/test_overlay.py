@@ -11,11 +11,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from blixard.fileio.qcow2 import parse_header
 from blixard.hypervisor.contract.backend import Overlay
-from blixard.hypervisor.disks.overlay import QEMU_IMG, ensure_overlay, grow_overlay, read_header
-from blixard.hypervisor.disks.qcow2 import Qcow2Header, parse_header
+from blixard.hypervisor.disks.overlay import ensure_overlay, grow_overlay, read_header
+from blixard.hypervisor.disks.qemu_img import QEMU_IMG
 from blixard.model.errors import BlixardError, Code
-from blixard.security.sandbox import Sandbox, image_sandbox
+from blixard.security.sandbox import image_sandbox
+from tests.support.qemu_img import replace_qemu_img
 
 needs_qemu_img = pytest.mark.skipif(
     shutil.which(QEMU_IMG) is None, reason=f"{QEMU_IMG} is not installed"
@@ -46,9 +48,9 @@ def qcow2(path: Path, *arguments: str) -> Path:
     return path
 
 
-async def refused(overlay: Overlay, **options) -> BlixardError:
+async def refused(overlay: Overlay) -> BlixardError:
     with pytest.raises(BlixardError) as caught:
-        await ensure_overlay(overlay, **options)
+        await ensure_overlay(overlay)
     return caught.value
 
 
@@ -62,9 +64,9 @@ def program(tmp_path: Path, body: str) -> str:
 @needs_qemu_img
 async def test_the_overlay_names_its_base_and_format(overlay: Overlay):
     assert await ensure_overlay(overlay)
-    assert read_header(Path(overlay.path)) == Qcow2Header(
-        size_bytes=8 * MIB, backing_path=overlay.base_path, backing_format="raw"
-    )
+    header = read_header(Path(overlay.path))
+    assert header is not None and header.size_bytes == 8 * MIB
+    assert (header.backing_path, header.backing_format) == (overlay.base_path, "raw")
     assert files(overlay) == ["root.qcow2"]
     assert Path(overlay.path).stat().st_mode & 0o777 == 0o600
     subprocess.run((QEMU_IMG, "check", "-q", overlay.path), check=True)
@@ -206,7 +208,8 @@ async def test_a_file_that_is_no_disk_is_not_overwritten(overlay: Overlay):
 async def test_a_failing_qemu_img_leaves_nothing(
     overlay: Overlay, tmp_path: Path, body: str, code: str
 ):
-    error = await refused(overlay, program=program(tmp_path, body), sandbox=Sandbox(None))
+    with replace_qemu_img(program(tmp_path, body)):
+        error = await refused(overlay)
     assert error.code.value.startswith(code)
     assert files(overlay) == []
 
@@ -215,8 +218,8 @@ async def test_a_hanging_qemu_img_is_killed(overlay: Overlay, tmp_path: Path):
     pid_file = tmp_path / "pid"
     hanging = program(tmp_path, f'echo $$ > "{pid_file}"\nexec sleep 600')
     for seconds in (1, 10, 60):  # a busy machine may take longer to start it
-        none = Sandbox(None)
-        error = await refused(overlay, program=hanging, sandbox=none, timeout_seconds=seconds)
+        with replace_qemu_img(hanging, seconds):
+            error = await refused(overlay)
         assert error.code is Code.UNAVAILABLE
         if pid_file.exists() and pid_file.read_text().strip():
             break
@@ -227,18 +230,20 @@ async def test_a_hanging_qemu_img_is_killed(overlay: Overlay, tmp_path: Path):
 async def test_cancelling_kills_qemu_img_and_cleans_up(overlay: Overlay, tmp_path: Path):
     pid_file = tmp_path / "pid"
     hanging = program(tmp_path, f'echo $$ > "{pid_file}"\nexec sleep 600')
-    async with asyncio.TaskGroup() as group:
-        making = group.create_task(ensure_overlay(overlay, program=hanging, sandbox=Sandbox(None)))
-        async with asyncio.timeout(60):
-            while not (pid_file.exists() and pid_file.read_text().strip()):
-                await asyncio.sleep(0.01)
-        making.cancel()
+    with replace_qemu_img(hanging):
+        async with asyncio.TaskGroup() as group:
+            making = group.create_task(ensure_overlay(overlay))
+            async with asyncio.timeout(60):
+                while not (pid_file.exists() and pid_file.read_text().strip()):
+                    await asyncio.sleep(0.01)
+            making.cancel()
     assert not Path(f"/proc/{pid_file.read_text().strip()}").exists()
     assert files(overlay) == []
 
 
 async def test_qemu_img_must_be_installed(overlay: Overlay):
-    error = await refused(overlay, program="/nonexistent/qemu-img")
+    with replace_qemu_img("/nonexistent/qemu-img"):
+        error = await refused(overlay)
     assert error.code is Code.FAILED_PRECONDITION
     assert "not installed" in error.message
 
@@ -257,9 +262,11 @@ def test_any_bytes_give_a_header_or_a_value_error(data: bytes):
 def test_headers_of_both_versions(tmp_path: Path, compat: str):
     base = qcow2(tmp_path / "base.qcow2")
     top = qcow2(tmp_path / "top.qcow2", "-o", f"compat={compat}", "-b", str(base), "-F", "qcow2")
-    assert parse_header(top.read_bytes()[:65536]) == Qcow2Header(
-        size_bytes=4 * MIB, backing_path=str(base), backing_format="qcow2"
-    )
+    header = parse_header(top.read_bytes()[:65536])
+    assert header.size_bytes == 4 * MIB
+    assert (header.backing_path, header.backing_format) == (str(base), "qcow2")
+    # In version 2, the header extensions occupy the place of the feature bits.
+    assert (header.incompatible_features, header.compression_type) == (0, 0)
 
 
 @needs_qemu_img
@@ -295,7 +302,8 @@ async def test_the_base_is_not_opened(overlay: Overlay, tmp_path: Path):
     trace = tmp_path / "trace"
     strace = f"export PATH=/usr/bin:/bin; exec strace -f -e trace=open,openat -o {trace}"
     traced = program(tmp_path, f'{strace} qemu-img "$@"')
-    assert await ensure_overlay(overlay, program=traced, sandbox=Sandbox(None))
+    with replace_qemu_img(traced):
+        assert await ensure_overlay(overlay)
     opened = trace.read_text()
     assert "/dev/fd/" in opened
     assert "base, with" not in opened

@@ -7,7 +7,6 @@ peers. Every function blocks; shut the socket down to abort a transfer.
 
 from __future__ import annotations
 
-import errno
 import os
 import select
 import socket
@@ -18,7 +17,9 @@ from pathlib import Path
 
 import msgspec
 
-from blixard.hypervisor.host.files import PRIVATE_MODE, fsync_path, translate_os_error
+from blixard.fileio.sparse import data_extents, write_all
+from blixard.fileio.sync import sync_directory
+from blixard.hypervisor.host.files import PRIVATE_MODE, file_errors
 from blixard.model.errors import BlixardError, Code
 
 LETTER_BYTES_MAX = 64 << 20
@@ -27,7 +28,6 @@ SLICE_BYTES = 4 << 20
 _BUFFER_BYTES = 1 << 20
 _LENGTH = struct.Struct(">Q")
 _RUN = struct.Struct(">QQ")  # offset and length of data; length 0 ends the file
-_MIB = 1 << 20
 
 Going = Callable[[int, int], bool]
 """Progress callback, given the bytes done and the total. False cancels the transfer."""
@@ -149,21 +149,17 @@ def _packed(files: Mapping[str, Path]) -> tuple[Packed, ...]:
 
 
 def _link(file: Path, other: Path) -> None:
-    try:
+    with file_errors(f"linking {other}"):
         other.unlink(missing_ok=True)
         os.link(file, other)
-    except OSError as error:
-        raise translate_os_error(error, f"linking {other}") from error
 
 
 def _write(way: socket.socket, path: Path, size_bytes: int) -> None:
     """Receive one file. Translate disk errors, so they do not look like a lost connection."""
     buffer = memoryview(bytearray(_BUFFER_BYTES))
-    try:
+    with file_errors(f"making {path}"):
         path.unlink(missing_ok=True)
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, PRIVATE_MODE)
-    except OSError as error:
-        raise translate_os_error(error, f"making {path}") from error
     try:
         os.ftruncate(fd, size_bytes)
         while True:
@@ -179,31 +175,19 @@ def _write(way: socket.socket, path: Path, size_bytes: int) -> None:
                 _pwrite(fd, buffer[:count], offset, path)
                 offset, left = offset + count, left - count
         os.fsync(fd)
-        fsync_path(path.parent)
+        sync_directory(path.parent)
     finally:
         os.close(fd)
 
 
 def _pwrite(fd: int, data: memoryview, offset: int, path: Path) -> None:
-    try:
-        while data:
-            written = os.pwrite(fd, data, offset)
-            data, offset = data[written:], offset + written
-    except OSError as error:
-        raise translate_os_error(error, f"writing {path}") from error
+    with file_errors(f"writing {path}"):
+        write_all(fd, data, offset)
 
 
 def _slices(fd: int, size_bytes: int) -> Iterator[tuple[int, int]]:
     """Yield the offset and length of a file's data ranges, each at most SLICE_BYTES long."""
-    end = 0
-    while end < size_bytes:
-        try:
-            start = os.lseek(fd, end, os.SEEK_DATA)
-        except OSError as error:
-            if error.errno == errno.ENXIO:
-                return  # only a hole is left
-            raise
-        end = min(os.lseek(fd, start, os.SEEK_HOLE), size_bytes)
+    for start, end in data_extents(fd, size_bytes):
         for offset in range(start, end, SLICE_BYTES):
             yield offset, min(SLICE_BYTES, end - offset)
 

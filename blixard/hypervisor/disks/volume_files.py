@@ -6,27 +6,19 @@ import asyncio
 import os
 from pathlib import Path
 
+from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.disks.overlay import read_header
-from blixard.hypervisor.disks.qemu_img import QEMU_IMG, TIMEOUT_SECONDS, create_qcow2
+from blixard.hypervisor.disks.qemu_img import create_qcow2
 from blixard.hypervisor.host.files import (
     commit_partial,
-    fsync_path,
+    file_errors,
     make_directory,
     partial_path,
-    translate_os_error,
 )
 from blixard.model.errors import BlixardError, Code
-from blixard.security.sandbox import Sandbox
 
 
-async def create_volume(
-    path: Path,
-    size_bytes: int,
-    *,
-    program: str = QEMU_IMG,
-    timeout_seconds: float = TIMEOUT_SECONDS,
-    sandbox: Sandbox | None = None,
-) -> None:
+async def create_volume(path: Path, size_bytes: int) -> None:
     """Create a sparse volume in which only the tables are allocated.
 
     See blixard.hypervisor.contract.volumes.
@@ -34,24 +26,16 @@ async def create_volume(
     Raises UNAVAILABLE when qemu-img did not finish in time.
     """
     partial = partial_path(path)
-    try:
+    with file_errors(f"making the volume {path}"):
         await asyncio.to_thread(make_directory, path.parent)
         if await asyncio.to_thread(os.path.lexists, path):
             return
         try:
-            await create_qcow2(
-                partial,
-                size_bytes,
-                program=program,
-                timeout_seconds=timeout_seconds,
-                sandbox=sandbox,
-            )
+            await create_qcow2(partial, size_bytes)
             await asyncio.to_thread(commit_partial, path)
         except BaseException:
             await asyncio.to_thread(partial.unlink, missing_ok=True)
             raise
-    except OSError as error:
-        raise translate_os_error(error, f"making the volume {path}") from error
 
 
 def volume_size(path: Path) -> int | None:
@@ -60,10 +44,8 @@ def volume_size(path: Path) -> int | None:
     Raises FAILED_PRECONDITION if the file is not qcow2 or has a backing file. Blixard never creates
     such a volume, and a guest must not see the backing file's content.
     """
-    try:
+    with file_errors(f"reading the volume {path}"):
         header = read_header(path)
-    except OSError as error:
-        raise translate_os_error(error, f"reading the volume {path}") from error
     if header is None:
         return None
     if header.backing_path:
@@ -84,10 +66,8 @@ def usable_size(path: Path) -> int:
 
 def remove_volume(path: Path) -> None:
     """Remove the volume's file and any partial file from an interrupted creation. Blocks."""
-    try:
+    with file_errors(f"removing the volume {path}"):
         for file in (path, partial_path(path)):
             file.unlink(missing_ok=True)
         if path.parent.is_dir():
-            fsync_path(path.parent)
-    except OSError as error:
-        raise translate_os_error(error, f"removing the volume {path}") from error
+            sync_directory(path.parent)

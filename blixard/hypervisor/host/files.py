@@ -5,8 +5,11 @@ from __future__ import annotations
 import errno
 import os
 import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
+from blixard.fileio.sync import sync_directory
 from blixard.model.errors import BlixardError, Code
 
 # Traversable so that the hypervisor's user can reach its files, but not listable.
@@ -26,7 +29,7 @@ def partial_path(path: Path) -> Path:
 
 
 def fsync_path(path: Path) -> None:
-    """Make a file's content, or a directory's entries, durable."""
+    """Make a file's content durable."""
     descriptor = os.open(path, os.O_RDONLY)
     try:
         os.fsync(descriptor)
@@ -39,7 +42,7 @@ def commit_partial(path: Path) -> None:
     partial = partial_path(path)
     fsync_path(partial)
     partial.rename(path)
-    fsync_path(path.parent)
+    sync_directory(path.parent)
 
 
 def write_private(path: Path, content: bytes) -> None:
@@ -68,7 +71,7 @@ def make_directory(path: Path) -> bool:
     else:
         created = True
     path.chmod(DIRECTORY_MODE)  # mkdir's mode passes through the umask
-    fsync_path(path.parent)
+    sync_directory(path.parent)
     return created
 
 
@@ -83,7 +86,7 @@ def remove_directory(path: Path) -> None:
         )
     if path.exists():
         shutil.rmtree(path)
-        fsync_path(path.parent)
+        sync_directory(path.parent)
 
 
 def supports_direct_io(*paths: Path) -> bool:
@@ -103,3 +106,12 @@ def translate_os_error(error: OSError, doing: str) -> BlixardError:
     code = Code.RESOURCE_EXHAUSTED if error.errno in _EXHAUSTED else Code.FAILED_PRECONDITION
     where = f" {error.filename}" if error.filename else ""
     return BlixardError(code, f"{doing}: {error.strerror or error}{where}")
+
+
+@contextmanager
+def file_errors(doing: str) -> Iterator[None]:
+    """Translate an OSError in the block with `translate_os_error`."""
+    try:
+        yield
+    except OSError as error:
+        raise translate_os_error(error, doing) from error

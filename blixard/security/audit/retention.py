@@ -6,18 +6,19 @@ can be verified from that point on, and archived records up to that point.
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
+import structlog
 
+from blixard.fileio.sync import sync_directory
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.security import keyfiles
 from blixard.security.audit.chain import GENESIS, Broken, Link
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Start(Value, frozen=True):
@@ -77,7 +78,7 @@ def _prune(directory: Path, name: str, paths: Sequence[Path], keep_bytes: int) -
     keyfiles.write(_path(directory, name), msgspec.json.encode(start))
     for path in paths[:gone]:
         path.unlink(missing_ok=True)
-    keyfiles.sync_directory(directory)
+    sync_directory(directory)
     _log.warning(
         "removed the oldest audit records: %s up to record %d, hash %s",
         name,

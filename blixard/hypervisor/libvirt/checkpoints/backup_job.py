@@ -13,7 +13,6 @@ Source: https://libvirt.org/formatbackup.html
 from __future__ import annotations
 
 import json
-import logging
 import time
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
@@ -22,12 +21,13 @@ from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
 
 import libvirt
 import libvirt_qemu
+import structlog
 
 from blixard.hypervisor.contract.clone_source import Original
 from blixard.hypervisor.contract.freeze_backoff import FREEZE_FAILED, THAW_FAILED, why_slow
 from blixard.hypervisor.disks.clone import no_snapshot
 from blixard.hypervisor.disks.copy import IS_SAVED, not_to_copy
-from blixard.hypervisor.host.files import PARTIAL_SUFFIX, translate_os_error
+from blixard.hypervisor.host.files import PARTIAL_SUFFIX, file_errors
 from blixard.hypervisor.libvirt.checkpoints import pull_job
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import Survey, ask_qemu, went_off
 from blixard.hypervisor.libvirt.connection.errors import (
@@ -56,7 +56,7 @@ _HALTED_BY_A_DISK = [libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_IOERRO
 _END_SECONDS = 30.0
 _ASK_AGAIN_SECONDS = 0.05
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Source(NamedTuple):
@@ -273,11 +273,9 @@ def settle(connect: Any, /, *, uuid: str, owner: str, end: bool, directory: Path
             raise
         frozen = False
     if end:
-        try:
+        with file_errors("removing a scratch file"):
             for file in pull_job.scratch_files(directory, uuid):
                 file.unlink(missing_ok=True)
-        except OSError as error:
-            raise translate_os_error(error, "removing a scratch file") from error
     return not frozen
 
 

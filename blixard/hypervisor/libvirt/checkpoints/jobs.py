@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import logging
 from functools import partial
 from pathlib import Path
 
-from blixard.aiokit.tasks import spawn
+import structlog
+
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.hypervisor.disks.reader_lock import Turn, Turns
 from blixard.hypervisor.host.keyed_queue import SerialWork
 from blixard.hypervisor.libvirt.checkpoints import backup_job
@@ -17,7 +18,7 @@ from blixard.model.errors import BlixardError, Code
 
 SETTLE_AGAIN_SECONDS = 5.0
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Jobs:
@@ -27,10 +28,10 @@ class Jobs:
     """
 
     def __init__(
-        self, connection: Connection, guests: Apart, serial: SerialWork, owner: str
+        self, connection: Connection, guests: Apart, serial: SerialWork, owner: str, directory: Path
     ) -> None:
         self.turns = Turns()
-        self.directory = Path("/var/lib/libvirt")
+        self.directory = directory
         self._connection = connection
         self._guests = guests
         self._serial = serial
@@ -49,9 +50,7 @@ class Jobs:
     async def close(self) -> None:
         """End all read sessions, and leave any remaining cleanup to the next daemon."""
         self._closed = True
-        if self._settling is not None:
-            self._settling.cancel()
-            await asyncio.wait({self._settling})
+        await cancel_and_wait(self._settling)
         await self.turns.end_all("the daemon ends")
 
     async def prepare(self, uuid: str, turn: Turn) -> None:

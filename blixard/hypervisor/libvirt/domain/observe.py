@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 import libvirt
+import structlog
 
 from blixard.hypervisor.contract.backend import ON, DomainState, Observation
 from blixard.hypervisor.disks.overlay import read_header
@@ -26,7 +26,7 @@ RUNTIME_DIRECTORY = Path("/run/libvirt/qemu")
 
 T = TypeVar("T")
 
-_log = logging.getLogger(__name__)
+_log = structlog.get_logger(__name__)
 
 
 class Host(NamedTuple):
@@ -180,15 +180,15 @@ def _told(domain: Any, what: str, ask: Callable[[], T], otherwise: T) -> T:
         return otherwise
 
 
-def qemu_pid(definition: Definition, runtime: Path = RUNTIME_DIRECTORY) -> int | None:
+def qemu_pid(definition: Definition) -> int | None:
     """Return the pid of the domain's QEMU process; None if it cannot be verified."""
-    return pid_of(definition.name, definition.uuid, runtime)
+    return pid_of(definition.name, definition.uuid)
 
 
-def pid_of(name: str, uuid: str, runtime: Path = RUNTIME_DIRECTORY) -> int | None:
+def pid_of(name: str, uuid: str) -> int | None:
     """Return the pid like `qemu_pid`, for a domain whose definition cannot be read."""
     try:
-        pid = int((runtime / f"{name}.pid").read_text())
+        pid = int((RUNTIME_DIRECTORY / f"{name}.pid").read_text())
         command = Path(f"/proc/{pid}/cmdline").read_bytes()
     except (OSError, ValueError):
         return None  # the process just exited, or this libvirt keeps the file elsewhere

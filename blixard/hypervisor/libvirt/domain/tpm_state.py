@@ -9,22 +9,19 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.host.files import (
-    fsync_path,
+    file_errors,
     make_directory,
     remove_directory,
-    translate_os_error,
     write_private,
 )
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.errors import BlixardError, Code
 
-STATES = Path("/var/lib/libvirt/swtpm")
-"""The system libvirtd's directory for TPM state, with a subdirectory per domain UUID."""
 
-
-def file_of(uuid: str, states: Path = STATES) -> Path:
+def file_of(uuid: str, states: Path) -> Path:
     """Return the path of a domain's persistent TPM 2.0 state, which need not exist."""
     return states / uuid / "tpm2" / "tpm2-00.permall"
 
@@ -44,7 +41,7 @@ def prepare(domain: Domain, states: Path) -> None:
             field="tpm",
         )
     brought, place = VmFiles(Path(domain.directory)).tpm_state, file_of(domain.uuid, states)
-    try:
+    with file_errors("putting the TPM's state in place"):
         if not brought.exists():
             return
         for directory in (states, *reversed(place.parents[:2])):
@@ -53,14 +50,10 @@ def prepare(domain: Domain, states: Path) -> None:
         write_private(place, brought.read_bytes())
         brought.unlink()
         # Else a crash could bring the file back, to overwrite newer state.
-        fsync_path(brought.parent)
-    except OSError as error:
-        raise translate_os_error(error, "putting the TPM's state in place") from error
+        sync_directory(brought.parent)
 
 
 def remove(uuid: str, states: Path) -> None:
     """Remove the TPM state, if any, of a domain that has left this host."""
-    try:
+    with file_errors("removing the TPM's state"):
         remove_directory(states / uuid)
-    except OSError as error:
-        raise translate_os_error(error, "removing the TPM's state") from error

@@ -1,0 +1,44 @@
+"""Opens the serial console and the display of a guest."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import partial
+
+from blixard.hypervisor.contract.backend import (
+    ConsoleStream,
+)
+from blixard.hypervisor.contract.display import DisplayStream
+from blixard.hypervisor.host.check import (
+    check_uuid,
+)
+from blixard.hypervisor.libvirt.client import LibvirtClient
+from blixard.hypervisor.libvirt.guest.console import LibvirtConsole
+from blixard.hypervisor.libvirt.guest.display import Handover, LibvirtDisplay, hand_display
+
+
+@dataclass(frozen=True)
+class ConsoleCalls:
+    """Opens streams to a guest's serial console and display."""
+
+    client: LibvirtClient
+
+    async def console(self, uuid: str, *, force: bool = False) -> ConsoleStream:
+        check_uuid(uuid)
+        console = LibvirtConsole(self.client.uri, uuid, timeout_seconds=self.client.timeout_seconds)
+        try:
+            await console.open(self.client.owner, force=force)
+        except BaseException:
+            await console.close()
+            raise
+        return console
+
+    async def display(self, uuid: str) -> DisplayStream:
+        check_uuid(uuid)
+        handover = Handover()
+        hand = partial(hand_display, uuid=uuid, owner=self.client.owner, handover=handover)
+        try:
+            await self.client.guests.call(f"open the display of domain {uuid}", hand)
+            return await LibvirtDisplay.over(handover.take())
+        finally:
+            handover.give_up()
