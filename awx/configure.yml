@@ -1,5 +1,5 @@
 ---
-# Sets up an AWX for one Blixard cluster. A second run changes nothing. See docs/awx.md.
+# Sets up an AWX for one Blixard cluster. A second run changes nothing. See docs/ansible/awx.md.
 #   ansible-playbook awx/configure.yml -e awx_project_url=URL -e awx_image=IMAGE
 - name: Set up AWX for Blixard
   hosts: localhost
@@ -21,7 +21,7 @@
   tasks:
     - name: Check that the required settings are given
       ansible.builtin.fail:
-        msg: "Not set: {{ missing | join(', ') }}. See docs/awx.md."
+        msg: "Not set: {{ missing | join(', ') }}. See docs/ansible/awx.md."
       vars:
         required:
           awx_project_url: "{{ awx_project_url }}"

@@ -1,5 +1,5 @@
 ---
-# Override these with -e. docs/awx.md describes them.
+# Override these with -e. docs/ansible/awx.md describes them.
 awx_project_url: ""
 awx_project_branch: ""
 awx_project_credential: ""

@@ -3,7 +3,7 @@
 A chunk (``piece`` in identifiers) is up to 64 KiB of data, named by its BLAKE3 digest. A block list
 is a chunk with the digests of 256 consecutive blocks. Chunks are stored in pack files, and a
 manifest names the block lists of one backup. Start with `blixard.backups.directory` (file layout)
-and `blixard.backups.stores` (entry point). See also docs/backups.md.
+and `blixard.backups.stores` (entry point). See also docs/guides/backups.md.
 
 Writing a backup proceeds as follows:
 

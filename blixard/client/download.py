@@ -7,6 +7,7 @@ import os
 import secrets
 from pathlib import Path
 
+from blixard.fileio.sync import sync_directory
 from blixard.model.errors import BlixardError, Code, invalid
 
 _ZEROS = bytes(1 << 20)
@@ -73,7 +74,7 @@ class FileTarget:
                 self._temporary.replace(self._path)
             else:
                 self._path.hardlink_to(self._temporary)
-            _sync_directory(self._path.parent)
+            sync_directory(self._path.parent)
         except FileExistsError as error:
             raise self._exists() from error
         except OSError as error:
@@ -92,11 +93,3 @@ class FileTarget:
 
     def _failed(self, error: OSError) -> BlixardError:
         return invalid("path", f"cannot write {self._path}: {error.strerror}")
-
-
-def _sync_directory(directory: Path) -> None:
-    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)

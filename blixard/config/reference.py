@@ -1,8 +1,8 @@
-"""Generates docs/configuration.md and packaging/blixard.toml from the table of keys.
+"""Generates docs/reference/configuration.md and packaging/blixard.toml from the table of keys.
 
 Regenerate both files after changing a setting::
 
-    python -m blixard.config.reference docs > docs/configuration.md
+    python -m blixard.config.reference docs > docs/reference/configuration.md
     python -m blixard.config.reference sample > packaging/blixard.toml
 """
 
@@ -108,7 +108,7 @@ def sample() -> str:
     """Return the sample file, which lists every key with its default, commented out."""
     parts = [
         "# Settings of blixardd. Each line that starts with # and a key shows the default.",
-        "# docs/configuration.md says what each key accepts.",
+        "# docs/reference/configuration.md says what each key accepts.",
     ]
     for table, keys in _tables():
         parts.append(f"\n[{table}]" if table else _SAMPLE_NETWORK)

@@ -1,7 +1,7 @@
 """Declares the daemon's settings as immutable values, with one group per component.
 
 Every field declares its description, unit and limits. `blixard.config.keys` reads them from here,
-so the loader's messages, docs/configuration.md and packaging/blixard.toml stay consistent. Each
+so the loader's messages, docs/reference/configuration.md and packaging/blixard.toml stay consistent. Each
 component receives only its own group.
 """
 
@@ -131,7 +131,9 @@ class Strategy(msgspec.Struct, frozen=True, kw_only=True):
 
     prefer_iroh_for: Annotated[
         tuple[ServiceGroup, ...],
-        _meta("Service groups that go over QUIC in mode dual; docs/transports.md lists them."),
+        _meta(
+            "Service groups that go over QUIC in mode dual; docs/operations/transports.md lists them."
+        ),
     ] = ()
     raft_transport: Annotated[
         Literal["always_grpc", "always_iroh", "adaptive"],

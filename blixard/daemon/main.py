@@ -79,7 +79,7 @@ def parser() -> argparse.ArgumentParser:
         prog="blixardd",
         description="Run one node of a Blixard cluster.",
         epilog="Settings: flags win over BLIXARD_* variables, these over the file, that over the "
-        "defaults; docs/configuration.md lists them.",
+        "defaults; docs/reference/configuration.md lists them.",
     )
     parser.add_argument("-c", "--config", type=Path, help=f"settings (default: {DEFAULT_PATH})")
     parser.add_argument(

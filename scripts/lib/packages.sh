@@ -3,7 +3,7 @@
 
 # What blixardd needs on a host besides Python.
 # shellcheck disable=SC2034 # for who sources this
-readonly RUN_PACKAGES=(libvirt-daemon-system libvirt-daemon-driver-qemu libvirt-clients qemu-system-x86 qemu-utils ovmf swtpm swtpm-tools dnsmasq-base ca-certificates)
+readonly RUN_PACKAGES=(libvirt-daemon-system libvirt-daemon-driver-qemu libvirt-clients qemu-system-x86 qemu-utils ovmf swtpm swtpm-tools dnsmasq-base ca-certificates xz-utils)
 
 # as_root COMMAND...: runs it as root, through sudo when we are not.
 as_root() {

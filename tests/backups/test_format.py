@@ -63,7 +63,7 @@ COPIES = {
         rclone copy copy "$0"
         """,
 }
-"""As docs/backups.md has them."""
+"""As docs/guides/backups.md has them."""
 
 
 @pytest.mark.long

@@ -33,7 +33,7 @@ from tests.support.saved import Said, misread
 
 Reader = Callable[[str], object]
 REFUSALS = (typer.BadParameter, ApiError, BlixardError, SpellingError)
-PAGE = Path(__file__).parents[2] / "docs" / "values.md"
+PAGE = Path(__file__).parents[2] / "docs/reference/values.md"
 
 
 class Asks(str):

@@ -17,7 +17,7 @@ SAMPLE = ROOT / "packaging/blixard.toml"
 
 
 def test_reference_page_is_current_and_names_every_key() -> None:
-    page = (ROOT / "docs/configuration.md").read_text()
+    page = (ROOT / "docs/reference/configuration.md").read_text()
     assert page == reference.docs()
     for key in KEYS.values():
         assert f"| `{key.name}` |" in page

@@ -27,7 +27,7 @@ from tests.support.founder import Founder, founder
 from tests.support.tasks import begin
 
 PATIENCE = 120.0
-PAGE = ROOT / "docs" / "certificates.md"
+PAGE = ROOT / "docs/operations/certificates.md"
 WIRES = ("https", "grpc")
 
 

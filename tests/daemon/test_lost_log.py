@@ -1,4 +1,4 @@
-"""The steps of docs/recovery.md for a node that has lost its Raft log."""
+"""The steps of docs/operations/disaster-recovery.md for a node that has lost its Raft log."""
 
 from __future__ import annotations
 

@@ -123,7 +123,7 @@ async def test_the_last_node_begins_anew_and_another_finds_its_images_again(
         assert [token.name for token in await client.tokens()] == ["kept"]
         assert [one.name for one in (await client.members()).members] == ["n1"]
 
-    # As docs/recovery.md has it.
+    # As docs/operations/disaster-recovery.md has it.
     back = hosts["n2"]
     for part in ("raft", "pki"):
         (back.data_dir / part).rename(tmp_path / part)

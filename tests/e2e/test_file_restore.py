@@ -1,4 +1,4 @@
-"""The commands in docs/backups.md get a deleted file back from a real guest's backup."""
+"""The commands in docs/guides/backups.md get a deleted file back from a real guest's backup."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.leftovers import remove_domains
 pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(900)]
 
 NAME = "e2e-files1"
-GUIDE = Path(__file__).parents[2] / "docs" / "backups.md"
+GUIDE = Path(__file__).parents[2] / "docs/guides/backups.md"
 LINK = """
 until found=$(grep -lx {0} /sys/block/*/serial); do usleep 100000; done
 mkdir -p /dev/disk/by-id

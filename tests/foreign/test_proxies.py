@@ -1,4 +1,4 @@
-"""haproxy and nginx, configured as docs/proxies.md says, in front of a daemon."""
+"""haproxy and nginx, configured as docs/operations/proxies.md says, in front of a daemon."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from tests.support.daemon import ROOT, DaemonProcess
 
 pytestmark = pytest.mark.long
 
-PAGE = (ROOT / "docs" / "proxies.md").read_text()
+PAGE = (ROOT / "docs/operations/proxies.md").read_text()
 PATIENCE_SECONDS = 3
 """In place of the proxies' hour: a stream has to outlast it."""
 NGINX = """

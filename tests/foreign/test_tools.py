@@ -15,7 +15,7 @@ from blixard.model.vm import Power, VmSpec
 from tests.foreign.conftest import Run
 from tests.support.daemon import ROOT, DaemonProcess
 
-METRICS = (ROOT / "docs" / "metrics.md").read_text()
+METRICS = (ROOT / "docs/reference/metrics.md").read_text()
 MONITORING = (ROOT / "docs/operations/monitoring.md").read_text()
 ALERTS = ROOT / "docs" / "examples" / "alerts.yml"
 CASES = Path(__file__).with_name("alerts_test.yml")

@@ -169,7 +169,7 @@ def test_members_that_know_no_labels_get_no_policy_with_them() -> None:
 
 
 def test_the_examples_of_the_documentation_are_good() -> None:
-    page = (Path(__file__).parents[2] / "docs/permissions.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/operations/access-control.md").read_text()
     examples = [one for one in re.findall(r"```\n(.*?)```", page, re.S) if "forbid (" in one]
     assert len(examples) >= 3
     for text in examples:

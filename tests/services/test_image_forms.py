@@ -1,4 +1,4 @@
-"""Real files of each form, imported in each way; docs/images.md has the table of what comes of it.
+"""Real files of each form, imported in each way; docs/guides/images.md has the table of what comes of it.
 
 After a change, WRITE_TABLE=1 in the environment has this test write the table anew.
 """
@@ -23,7 +23,7 @@ from tests.support.node import InProcessNode
 from tests.support.published import ROWS, make_all, shell
 from tests.support.web import file, web_server
 
-PAGE = Path(__file__).parents[2] / "docs" / "images.md"
+PAGE = Path(__file__).parents[2] / "docs/guides/images.md"
 HEAD = "| the file | what comes of it |\n|---|---|\n"
 AS_THEY_ARE = {"bare.img", "disc.iso"}
 

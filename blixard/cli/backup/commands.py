@@ -444,7 +444,7 @@ def _restore_hint(error: BlixardError, name: str) -> str:
     if error.field == "replace" and "has to be stopped" in error.message:
         return f"blixard vm stop {name}"
     if error.field == "without_user_data":
-        return "--without-user-data; see docs/backups.md, On another cluster"
+        return "--without-user-data; see docs/guides/backups.md, On another cluster"
     if error.field.endswith(".network"):
         return "--network names another; blixard network list"
     if error.field == "on_node" or error.field.startswith("spec.placement"):

@@ -24,7 +24,7 @@ Name = Annotated[
 async def status(session: Session, name: Name = "") -> None:
     """Show how a member calls the others: which transports work, and what each has carried.
 
-    Counted since its daemon started. docs/transports.md says what is behind it.
+    Counted since its daemon started. docs/operations/transports.md says what is behind it.
     """
     session.member = name
     found = await session.client.transport_status(name)

@@ -93,7 +93,9 @@ def config(facts: Facts) -> Iterator[Finding]:
         yield _warn("config", f"{file.path} cannot be read: {file.unreadable}", "run this as root")
         return
     for problem in file.problems:
-        yield _fail("config", problem, "correct it; docs/configuration.md lists every key")
+        yield _fail(
+            "config", problem, "correct it; docs/reference/configuration.md lists every key"
+        )
     for warning in file.warnings:
         yield _warn("config", warning, "remove the setting until a version has it")
     if not file.problems and not file.warnings:
@@ -108,6 +110,12 @@ def qemu(facts: Facts) -> Iterator[Finding]:
         yield _fail("qemu-img", "qemu-img is not installed", "apt-get install qemu-utils")
     if not facts.software.confiners:
         yield _fail("qemu-img", "setpriv or prlimit is not installed", "apt-get install util-linux")
+    if not facts.software.xz:
+        yield _warn(
+            "xz",
+            "xz is not installed: importing an xz file uses one core",
+            "apt-get install xz-utils",
+        )
     if not facts.software.image_user:
         yield _warn(
             "qemu-img",

@@ -49,6 +49,7 @@ class Software:
     blixard: str
     qemu: str = ""
     qemu_img: str = ""
+    xz: bool = True
     confiners: bool = True  # setpriv and prlimit, which qemu-img is run through
     image_user: bool = True
     libvirt: str = ""

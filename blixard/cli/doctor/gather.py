@@ -86,6 +86,7 @@ def software(libvirt_uri: str) -> Software:
         qemu_img=_first_line("qemu-img", "--version"),
         confiners=all(shutil.which(program) for program in CONFINERS),
         image_user=_is_user(IMAGE_USER),
+        xz=shutil.which("xz") is not None,
         libvirt=libvirt,
         hypervisor=hypervisor,
         libvirt_problem=problem,

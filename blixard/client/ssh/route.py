@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import getpass
+import re
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
@@ -85,8 +86,9 @@ def parse_route(text: str, address: Address) -> Route:
     )
     command = one("proxycommand", "")
     user = one("user", address.user) or getpass.getuser()
-    for token, value in {"%h": host, "%p": str(port), "%r": user, "%%": "%"}.items():
-        command = command.replace(token, value)
+    tokens = {"%h": host, "%p": str(port), "%r": user, "%%": "%"}
+    # A single pass, so that "%%h" gives "%h" and inserted values are not expanded again.
+    command = re.sub("%.", lambda match: tokens.get(match[0], match[0]), command)
     return Route(
         host=host,
         port=port,

@@ -1,7 +1,7 @@
 """Delays commit index updates briefly so that they can be piggybacked on the next append.
 
 Otherwise a leader that receives one command at a time would send each member two messages per
-command and receive two responses (docs/decisions/043).
+command and receive two responses (docs/development/decisions/043).
 """
 
 from __future__ import annotations

@@ -31,7 +31,7 @@ REMEDY = (
     "away and join anew; the node gets a new id and the state from the others. Never start it "
     "with an empty directory under its old id, or with an older copy of the directory. Otherwise "
     "recover the cluster from a member whose log is whole, or from a file of blixard cluster "
-    "backup: see docs/recovery.md"
+    "backup: see docs/operations/disaster-recovery.md"
 )
 """Recovery instructions that are appended to errors about a corrupt directory."""
 

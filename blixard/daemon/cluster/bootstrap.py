@@ -50,7 +50,7 @@ def open_log(data: Path) -> RaftStore:
                     f"{data} has a cluster's certificates but its state is empty: mount the disk "
                     f"that holds {directory}. If the log is lost, do not put an older copy in its "
                     "place, because a voter that forgets what it acknowledged can lose committed "
-                    'changes. See "A node has lost its Raft log" in docs/recovery.md',
+                    'changes. See "A node has lost its Raft log" in docs/operations/disaster-recovery.md',
                 )
             identity = new_identity()
             create_founder(directory, identity, ConfState(voters=(identity.node_id,)), ())

@@ -17,7 +17,7 @@ What it has ends with entry {index} of term {term}; the newest change is of {new
 Changes that only other nodes have are lost: recover the node with the highest term, and of these
 the one with the highest entry.
 {others}Nodes that are still there must be stopped now. They join anew, under their old names, and
-find their VMs: docs/recovery.md."""
+find their VMs: docs/operations/disaster-recovery.md."""
 _TOKENS = "\nAll API tokens are revoked: the backup does not know which were since."
 
 

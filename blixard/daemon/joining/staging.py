@@ -20,6 +20,7 @@ from blixard.consensus.storage.raft.creating import create_joiner
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.daemon.joining import attempt
 from blixard.daemon.joining.attempt import Attempt
+from blixard.fileio.sync import sync_directory
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import JoinClusterReply, MemberAddress
 from blixard.security import authority, keyfiles
@@ -90,7 +91,7 @@ def decide(data: Path) -> None:
     :raises OSError: if the commit fails.
     """
     (data / attempt.DIRECTORY / _STAGED).rename(data / _ENTERING)
-    keyfiles.sync_directory(data)
+    sync_directory(data)
 
 
 def complete(data: Path) -> bool:
@@ -114,11 +115,11 @@ def complete(data: Path) -> bool:
         kept.mkdir(mode=0o700, parents=True, exist_ok=True)
         (entering / f"old-{_AUDIT}").rename(kept / _AUDIT)
         for directory in (kept, kept.parent, data):
-            keyfiles.sync_directory(directory)
+            sync_directory(directory)
     # Rename before deleting: a half-deleted ``entering`` would look like a switch to resume.
     attempt.forget(data)
     entering.rename(data / attempt.DIRECTORY)
-    keyfiles.sync_directory(data)
+    sync_directory(data)
     attempt.forget(data)
     return True
 
@@ -163,4 +164,4 @@ def _replace(path: Path, new: Path | None, old: Path) -> None:
     if new is not None:
         new.rename(path)
     for directory in (path.parent, old.parent):
-        keyfiles.sync_directory(directory)
+        sync_directory(directory)

@@ -2,7 +2,7 @@
 
 The caller keeps this order: `receive` on the target, `send` on the source, transfer of the run
 permit, and only then `start` on the target to resume the guest. `undefine` removes an abandoned
-incoming guest. See docs/decisions/052-how-a-vm-moves.md for the reasons.
+incoming guest. See docs/development/decisions/052-vm-migration.md for the reasons.
 """
 
 from __future__ import annotations

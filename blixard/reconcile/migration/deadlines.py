@@ -2,7 +2,7 @@
 
 The leader fails an overdue migration itself only while the source has not begun to send the guest.
 Afterwards only the source knows where the guest is, so the leader can only tell the source to
-abort. See docs/migration.md, "Deadlines".
+abort. See docs/guides/live-migration.md, "Deadlines".
 """
 
 from __future__ import annotations

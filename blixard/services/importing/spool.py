@@ -9,8 +9,8 @@ from functools import partial
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
+from blixard.fileio.sparse import data_runs, write_all
 from blixard.images.blobs.errors import storage_errors
-from blixard.images.blobs.holes import data_runs, write_all
 from blixard.model.errors import BlixardError, Code
 from blixard.services.base.node_context import Core
 from blixard.services.importing.export import scratch

@@ -100,6 +100,7 @@ def test_a_good_host_has_nothing_to_do() -> None:
         (changed("software", python=(3, 9, 1)), "python", "FAIL", "3.9.1", "3.11"),
         (changed("software", qemu=""), "qemu", "FAIL", "not installed", "qemu-system-x86"),
         (changed("software", qemu_img=""), "qemu-img", "FAIL", "not installed", "qemu-utils"),
+        (changed("software", xz=False), "xz", "WARN", "one core", "xz-utils"),
         (changed("software", confiners=False), "qemu-img", "FAIL", "setpriv", "util-linux"),
         (changed("software", image_user=False), "qemu-img", "WARN", "blixard-img", "sysusers"),
         (

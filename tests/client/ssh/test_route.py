@@ -35,6 +35,11 @@ def test_every_part_is_taken() -> None:
     assert route.command == "nc 10.0.0.1 2222"
 
 
+def test_a_proxy_command_is_expanded_in_one_pass() -> None:
+    options = "hostname fe80::1%p1\nport 22\nuser anna\nproxycommand go %%h %%%p %h %r 100%%\n"
+    assert parse_route(options, read("ssh://node1")).command == "go %h %22 fe80::1%p1 anna 100%"
+
+
 def test_an_alias_has_no_port() -> None:
     route = parse_route(f"{SAID}hostkeyalias cluster\n", read("ssh://node1"))
     assert route.known_as == ("cluster", 22)

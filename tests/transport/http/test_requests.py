@@ -1,4 +1,4 @@
-"""The HTTP contract of docs/http-api.md, byte by byte."""
+"""The HTTP contract of docs/reference/api.md, byte by byte."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from tests.support.scripted import ScriptedDispatcher
 CREATE = "/v1/VmService/CreateVm"
 LIST = "/v1/VmService/ListVms"
 CONSOLE = method("VmService", "ReadVmConsole")
-DOCS = Path(__file__).parents[3] / "docs" / "http-api.md"
+DOCS = Path(__file__).parents[3] / "docs/reference/api.md"
 
 
 def test_status_tables_are_those_of_the_docs() -> None:

@@ -2,7 +2,7 @@
 
 The job is the same as libvirt's pull-mode backup: QEMU copies each block to a scratch file before
 the guest overwrites it, and exports that file backed by the disk. Blixard sends the QMP commands
-itself, through libvirt; docs/decisions/062-checkpoints.md explains why. Functions that take a
+itself, through libvirt; docs/development/decisions/062-checkpoints.md explains why. Functions that take a
 ``virConnect`` or a ``virDomain`` block and may raise libvirtError.
 
 Source: QEMU, docs/interop/bitmaps.rst and live-block-operations.rst.

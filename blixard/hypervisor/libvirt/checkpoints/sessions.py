@@ -1,4 +1,4 @@
-"""Implements checkpoint read sessions for libvirt. See docs/decisions/062-checkpoints.md."""
+"""Implements checkpoint read sessions for libvirt. See docs/development/decisions/062-checkpoints.md."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Makes the libvirt calls for a live migration.
 
 Functions that take a ``virConnect`` block and may raise libvirtError. For the design, see
-docs/decisions/052-how-a-vm-moves.md.
+docs/development/decisions/052-vm-migration.md.
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ short_description: Manage an access policy of a Blixard cluster
 version_added: "0.9.0"
 description:
   - Stores or removes Cedar policies under a name. They apply as soon as the task returns.
-  - See C(docs/permissions.md) in the repository for what they can say.
+  - See C(docs/operations/access-control.md) in the repository for what they can say.
 options:
   name:
     description: Name of the policy.

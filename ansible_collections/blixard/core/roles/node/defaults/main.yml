@@ -22,3 +22,4 @@ blixard_packages:
   - python3-venv
   - qemu-system-x86
   - qemu-utils
+  - xz-utils

@@ -82,3 +82,4 @@ argument_specs:
           - python3-venv
           - qemu-system-x86
           - qemu-utils
+          - xz-utils
