@@ -1,17 +1,19 @@
 """Lists every RPC method with the properties that transports, clients and the pipeline need.
 
-To add an RPC, add a message pair and an rpc line in ``schema/proto``, the Structs in
-`blixard.model.requests`, a row here and a handler in `blixard.services`. Transports need no change.
+A method's handler, field rules and feature level are declared in `blixard.services.SUBJECT.rpcs`.
+Transports need no change for a new method.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import NamedTuple
 
 from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.base import Value
+from blixard.model.transport import ServiceGroup
 
 
 class Kind(StrEnum):
@@ -44,11 +46,30 @@ class Where(StrEnum):
     STORE_NODE = "store_node"  # the node `node`, or the node of the VM `name` if `node` is empty
 
 
+class ResourceKind(StrEnum):
+    """What a request refers to, which determines the resource that authorization checks."""
+
+    CLUSTER = "cluster"
+    NODE = "node"  # the node `name`
+    VM = "vm"  # the VM `name`, `vm_name` or `spec.name`
+    BACKUPS = "backups"  # the VM that the backups were taken of, which may no longer exist
+    VOLUME = "volume"  # the volume `name`
+    IMAGE = "image"  # the image `name`:`version`, or the image with the content `sha256`
+    IMAGE_LIST = "image_list"  # any number of images; `name` is only a filter
+    OPERATION = "operation"  # the VM or node of the operation `id`
+    SCHEDULE = "schedule"  # the backup schedule `name` or `spec.name`
+
+
 @dataclass(frozen=True, kw_only=True)
 class Method:
-    """A row of the method table. `permission` is a permission from `blixard.security.policy`.
+    """A row of the method table.
 
-    If `waits` is true, the call can last as long as the caller wants and ends when the node stops.
+    - `permission`: a permission from `blixard.security.policy`.
+    - `waits`: the call can last as long as the caller wants, and ends when the node stops.
+    - `needs_quorum`: false for a method that concerns only the local node or its view.
+    - `group`: selects the preferred transport when a node forwards the call.
+    - `equivalents`: for a declarative method, the keys of its imperative equivalents. A caller
+      that may make a change with those methods may also make it declaratively.
     """
 
     service: str
@@ -60,6 +81,10 @@ class Method:
     kind: Kind = Kind.UNARY
     waits: bool = False
     where: Where = Where.HERE
+    needs_quorum: bool = True
+    group: ServiceGroup = ServiceGroup.STATUS
+    resource: ResourceKind = ResourceKind.CLUSTER
+    equivalents: tuple[str, ...] = ()
 
     @property
     def key(self) -> str:
@@ -67,22 +92,35 @@ class Method:
         return f"{self.service}/{self.name}"
 
 
+class _Service(NamedTuple):
+    """A service's name, and the defaults for its methods."""
+
+    name: str
+    group: ServiceGroup = ServiceGroup.STATUS
+    resource: ResourceKind = ResourceKind.CLUSTER
+
+
 def _row(
-    service: str,
-    name: str,
+    service: _Service,
     request: type[Value],
     reply: type[Value],
     permission: str = "read",
     effect: Effect = Effect.READ,
     kind: Kind = Kind.UNARY,
     *,
+    name: str = "",
     waits: bool = False,
     where: Where | None = None,
+    needs_quorum: bool = True,
+    group: ServiceGroup | None = None,
+    resource: ResourceKind | None = None,
+    equivalents: tuple[str, ...] = (),
 ) -> Method:
+    """Return a row. By default, the method of ``StartVmRequest`` is named ``StartVm``."""
     decides = effect is Effect.REPLICATED and kind is Kind.UNARY
     return Method(
-        service=service,
-        name=name,
+        service=service.name,
+        name=name or request.__name__.removesuffix("Request"),
         request=request,
         reply=reply,
         permission=permission,
@@ -90,620 +128,198 @@ def _row(
         kind=kind,
         waits=waits,
         where=where or (Where.LEADER if decides else Where.HERE),
+        needs_quorum=needs_quorum,
+        group=group or service.group,
+        resource=resource or service.resource,
+        equivalents=tuple(f"{service.name}/{equivalent}" for equivalent in equivalents),
     )
 
 
-_VM, _IMAGE, _TOKEN = "VmService", "VmImageService", "TokenService"
-_VOLUME, _MEMBER = "VolumeService", "MemberService"
-_POLICY, _QUOTA = "PolicyService", "QuotaService"
-_NODE = "NodeService"
-_SCHEDULE = "BackupScheduleService"
-_OPERATION = "OperationService"
-_REPLICATED = Effect.REPLICATED
-_STREAM = Kind.SERVER_STREAM
+_VM = _Service("VmService", ServiceGroup.VM_OPS, ResourceKind.VM)
+_VOLUME = _Service("VolumeService", ServiceGroup.VM_OPS, ResourceKind.VOLUME)
+_IMAGE = _Service("VmImageService", ServiceGroup.VM_IMAGES, ResourceKind.IMAGE)
+_OPERATION = _Service("OperationService", ServiceGroup.MIGRATION, ResourceKind.OPERATION)
+_SCHEDULE = _Service("BackupScheduleService", resource=ResourceKind.SCHEDULE)
+_MEMBER = _Service("MemberService", ServiceGroup.RAFT)
+_AUDIT = _Service("AuditService", ServiceGroup.MONITORING)
+_CLUSTER, _NODE = _Service("ClusterService"), _Service("NodeService")
+_TOKEN, _POLICY, _QUOTA = map(_Service, ("TokenService", "PolicyService", "QuotaService"))
+_REPLICATED, _LOCAL, _STREAM = Effect.REPLICATED, Effect.LOCAL, Kind.SERVER_STREAM
+_POWER_METHODS = ("StartVm", "StopVm", "RestartVm", "PauseVm")
+_DISTRIBUTION_METHODS = ("PinVmImage", "PrefetchVmImage", "ReplicateVmImage")
 
 METHODS: tuple[Method, ...] = (
-    _row(_VM, "CreateVm", r.CreateVmRequest, r.VmReply, "vm.write", _REPLICATED),
-    _row(_VM, "UpdateVm", r.UpdateVmRequest, r.VmReply, "vm.write", _REPLICATED),
-    _row(_VM, "ApplyVm", r.ApplyVmRequest, r.ApplyVmReply, "vm.write", _REPLICATED),
-    _row(_VM, "StartVm", r.StartVmRequest, r.VmReply, "vm.write", _REPLICATED),
-    _row(_VM, "StopVm", r.StopVmRequest, r.VmReply, "vm.write", _REPLICATED),
-    _row(_VM, "DeleteVm", r.DeleteVmRequest, r.VmReply, "vm.write", _REPLICATED),
-    _row(_VM, "ListVms", r.ListVmsRequest, r.ListVmsReply),
-    _row(_VM, "GetVmStatus", r.GetVmStatusRequest, r.VmReply),
-    _row(_VM, "WaitVm", r.WaitVmRequest, r.WaitVmReply, waits=True, where=Where.VM_NODE),
-    _row(
-        _VM,
-        "ReadVmConsole",
-        r.ReadVmConsoleRequest,
-        r.ConsoleChunk,
-        "console.read",
-        kind=_STREAM,
-        waits=True,
-        where=Where.VM_NODE,
-    ),
-    _row(
-        _IMAGE,
-        "ShareVmImage",
-        r.ShareVmImageRequest,
-        r.ImportProgress,
-        "image.import_path",
-        _REPLICATED,
-        _STREAM,
-    ),
-    _row(
-        _IMAGE,
-        "UploadVmImage",
-        r.UploadVmImageRequest,
-        r.ImageReply,
-        "image.write",
-        _REPLICATED,
-        Kind.UPLOAD,
-    ),
-    _row(
-        _IMAGE,
-        "GetVmImageUpload",
-        r.GetVmImageUploadRequest,
-        r.GetVmImageUploadReply,
-        "image.write",
-    ),
-    _row(
-        _IMAGE,
-        "ApplyVmImage",
-        r.ApplyVmImageRequest,
-        r.ApplyVmImageReply,
-        "image.write",
-        _REPLICATED,
-        where=Where.IMAGE_NODE,
-    ),
-    _row(_IMAGE, "GetVmImage", r.GetVmImageRequest, r.ImageReply),
-    _row(_IMAGE, "ListVmImages", r.ListVmImagesRequest, r.ListVmImagesReply),
-    _row(_IMAGE, "DeleteVmImage", r.DeleteVmImageRequest, r.ImageReply, "image.write", _REPLICATED),
-    _row(
-        _IMAGE,
-        "FetchVmImage",
-        r.FetchVmImageRequest,
-        r.ImportProgress,
-        "image.write",
-        _REPLICATED,
-        _STREAM,
-    ),
-    _row(
-        _IMAGE,
-        "VerifyVmImage",
-        r.VerifyVmImageRequest,
-        r.VerifyProgress,
-        "image.write",
-        Effect.LOCAL,
-        _STREAM,
-        where=Where.IMAGE_NODE,
-    ),
-    _row(
-        _IMAGE,
-        "ExportVmImage",
-        r.ExportVmImageRequest,
-        r.ImageExtent,
-        "image.write",
-        kind=_STREAM,
-        where=Where.IMAGE_NODE,
-    ),
-    _row("ClusterService", "GetClusterStatus", r.GetClusterStatusRequest, r.GetClusterStatusReply),
-    _row("ClusterService", "HealthCheck", r.HealthCheckRequest, r.HealthCheckReply),
-    _row(
-        "ClusterService",
-        "JoinCluster",
-        r.JoinClusterRequest,
-        r.JoinClusterReply,
-        "cluster.join",
-        _REPLICATED,
-    ),
-    _row(
-        "ClusterService",
-        "RenewCertificate",
-        r.RenewCertificateRequest,
-        r.RenewCertificateReply,
-        "cluster.renew",
-        Effect.LOCAL,
-    ),
-    _row("NodeService", "ListNodes", r.ListNodesRequest, r.ListNodesReply),
-    _row(
-        "NodeService",
-        "EnterCluster",
-        r.EnterClusterRequest,
-        r.EnterClusterReply,
-        "cluster.enter",
-        Effect.LOCAL,
-    ),
-    _row(
-        "NodeService",
-        "LeaveCluster",
-        r.LeaveClusterRequest,
-        r.LeaveClusterReply,
-        "cluster.enter",
-        Effect.LOCAL,
-    ),
-    _row("NodeService", "StartVmAlone", r.StartVmAloneRequest, r.VmReply, "vm.alone", Effect.LOCAL),
-    _row(_TOKEN, "CreateToken", r.CreateTokenRequest, r.TokenReply, "token.write", _REPLICATED),
-    _row(_TOKEN, "ListTokens", r.ListTokensRequest, r.ListTokensReply, "token.read"),
-    _row(_TOKEN, "RevokeToken", r.RevokeTokenRequest, r.TokenReply, "token.write", _REPLICATED),
-    _row(_VM, "PauseVm", r.PauseVmRequest, r.VmReply, "vm.write", _REPLICATED),
-    _row(_VM, "ResumeVm", r.ResumeVmRequest, r.VmReply, "vm.write", _REPLICATED),
-    _row(_VM, "RestartVm", r.RestartVmRequest, r.VmReply, "vm.write", _REPLICATED),
-    _row(_VM, "ResetVm", r.ResetVmRequest, r.VmReply, "vm.write", _REPLICATED),
-    _row(
-        _VM,
-        "OpenVmConsole",
-        r.ConsoleInput,
-        r.ConsoleChunk,
-        "console.write",
-        Effect.LOCAL,
-        Kind.BIDIRECTIONAL,
-        waits=True,
-        where=Where.VM_NODE,
-    ),
-    _row(
-        "AuditService",
-        "ListAuditEvents",
-        r.ListAuditEventsRequest,
-        r.ListAuditEventsReply,
-        "audit.read",
-        kind=_STREAM,
-        where=Where.EVERY,
-    ),
-    _row("AuditService", "VerifyAudit", r.VerifyAuditRequest, r.VerifyAuditReply, "audit.read"),
-    _row(
-        _VM,
-        "ExecInVm",
-        r.ExecInVmRequest,
-        r.ExecInVmReply,
-        "vm.exec",
-        Effect.LOCAL,
-        _STREAM,
-        waits=True,
-        where=Where.VM_NODE,
-    ),
-    _row(
-        _VM,
-        "CopyToVm",
-        r.CopyToVmRequest,
-        r.CopyToVmReply,
-        "vm.exec",
-        Effect.LOCAL,
-        Kind.UPLOAD,
-        where=Where.VM_NODE,
-    ),
-    _row(
-        _VM,
-        "CopyFromVm",
-        r.CopyFromVmRequest,
-        r.CopyFromVmReply,
-        "vm.exec",
-        Effect.LOCAL,
-        _STREAM,
-        where=Where.VM_NODE,
-    ),
-    _row(
-        _VM,
-        "OpenVmDisplay",
-        r.DisplayInput,
-        r.DisplayChunk,
-        "console.write",
-        Effect.LOCAL,
-        Kind.BIDIRECTIONAL,
-        waits=True,
-        where=Where.VM_NODE,
-    ),
-    _row(
-        _VM,
-        "CreateVmSnapshot",
-        r.CreateVmSnapshotRequest,
-        r.VmSnapshotReply,
-        "vm.write",
-        _REPLICATED,
-    ),
-    _row(
-        _VM,
-        "DeleteVmSnapshot",
-        r.DeleteVmSnapshotRequest,
-        r.VmSnapshotReply,
-        "vm.write",
-        _REPLICATED,
-    ),
-    _row(
-        _VM,
-        "RevertVmSnapshot",
-        r.RevertVmSnapshotRequest,
-        r.VmSnapshotReply,
-        "vm.write",
-        _REPLICATED,
-    ),
-    _row(_VM, "ListVmSnapshots", r.ListVmSnapshotsRequest, r.ListVmSnapshotsReply),
-    _row(_VM, "WaitVmSnapshot", r.WaitVmSnapshotRequest, r.VmSnapshotReply, waits=True),
-    _row(_VOLUME, "CreateVolume", r.CreateVolumeRequest, r.VolumeReply, "vm.write", _REPLICATED),
-    _row(_VOLUME, "ResizeVolume", r.ResizeVolumeRequest, r.VolumeReply, "vm.write", _REPLICATED),
-    _row(_VOLUME, "DeleteVolume", r.DeleteVolumeRequest, r.VolumeReply, "vm.write", _REPLICATED),
-    _row(_VOLUME, "ApplyVolume", r.ApplyVolumeRequest, r.ApplyVolumeReply, "vm.write", _REPLICATED),
-    _row(_VOLUME, "GetVolume", r.GetVolumeRequest, r.VolumeReply, waits=True),
-    _row(_VOLUME, "ListVolumes", r.ListVolumesRequest, r.ListVolumesReply),
-    _row(_VM, "CloneVm", r.CloneVmRequest, r.VmReply, "vm.write", _REPLICATED),
-    _row(_VM, "RenameVm", r.RenameVmRequest, r.VmReply, "vm.write", _REPLICATED),
-    _row(
-        _VM,
-        "ExportVm",
-        r.ExportVmRequest,
-        r.VmArchivePart,
-        "vm.write",
-        kind=_STREAM,
-        where=Where.VM_NODE,
-    ),
-    _row(_VM, "ImportVm", r.ImportVmRequest, r.VmReply, "vm.write", _REPLICATED, Kind.UPLOAD),
-    _row(
-        _VM,
-        "ListForeignDomains",
-        r.ListForeignDomainsRequest,
-        r.ListForeignDomainsReply,
-        "image.import_path",
-    ),
-    _row(
-        _VM,
-        "DiscardForeignDomain",
-        r.DiscardForeignDomainRequest,
-        r.DiscardForeignDomainReply,
-        "image.import_path",
-        Effect.LOCAL,
-    ),
-    _row(
-        _VM,
-        "AdoptVm",
-        r.AdoptVmRequest,
-        r.AdoptProgress,
-        "image.import_path",
-        _REPLICATED,
-        _STREAM,
-    ),
-    _row(
-        _VM,
-        "BackupVm",
-        r.BackupVmRequest,
-        r.BackupVmProgress,
-        "vm.write",
-        _REPLICATED,
-        _STREAM,
-        waits=True,
-        where=Where.VM_NODE,
-    ),
-    _row(
-        _VM, "ListVmBackups", r.ListVmBackupsRequest, r.ListVmBackupsReply, where=Where.STORE_NODE
-    ),
-    _row(
-        _VM,
-        "VerifyVmBackups",
-        r.VerifyVmBackupsRequest,
-        r.VerifyVmBackupsProgress,
-        "vm.write",
-        Effect.LOCAL,
-        _STREAM,
-        waits=True,
-        where=Where.STORE_NODE,
-    ),
-    _row(
-        _VM,
-        "DeleteVmBackups",
-        r.DeleteVmBackupsRequest,
-        r.DeleteVmBackupsReply,
-        "vm.write",
-        _REPLICATED,
-        waits=True,
-        where=Where.STORE_NODE,
-    ),
-    _row(
-        _VM,
-        "RestoreVm",
-        r.RestoreVmRequest,
-        r.RestoreVmProgress,
-        "vm.write",
-        _REPLICATED,
-        _STREAM,
-        waits=True,
-        where=Where.STORE_NODE,
-    ),
-    _row(
-        _VM,
-        "RestoreVmDisk",
-        r.RestoreVmDiskRequest,
-        r.RestoreVmDiskProgress,
-        "vm.write",
-        _REPLICATED,
-        _STREAM,
-        waits=True,
-        where=Where.STORE_NODE,
-    ),
-    _row(
-        _VM,
-        "ListVmBackupStores",
-        r.ListVmBackupStoresRequest,
-        r.ListVmBackupStoresReply,
-        where=Where.NODE,
-    ),
-    _row(
-        _VM,
-        "InitVmBackupStore",
-        r.InitVmBackupStoreRequest,
-        r.InitVmBackupStoreReply,
-        "node.write",
-        Effect.LOCAL,
-        where=Where.NODE,
-    ),
-    _row(_MEMBER, "ListMembers", r.ListMembersRequest, r.ListMembersReply, where=Where.LEADER),
-    _row(
-        _MEMBER, "SetMemberRole", r.SetMemberRoleRequest, r.MemberReply, "member.write", _REPLICATED
-    ),
-    _row(
-        _MEMBER,
-        "RemoveMember",
-        r.RemoveMemberRequest,
-        r.MemberReply,
-        "member.write",
-        _REPLICATED,
-        waits=True,
-    ),
-    _row(
-        _MEMBER,
-        "TransferLeadership",
-        r.TransferLeadershipRequest,
-        r.MemberReply,
-        "member.write",
-        Effect.LOCAL,
-        where=Where.LEADER,
-    ),
-    _row(
-        _MEMBER,
-        "CreateEnrolment",
-        r.CreateEnrolmentRequest,
-        r.EnrolmentReply,
-        "member.write",
-        _REPLICATED,
-    ),
-    _row(_MEMBER, "ListEnrolments", r.ListEnrolmentsRequest, r.ListEnrolmentsReply, "token.read"),
-    _row(
-        _MEMBER,
-        "RevokeEnrolment",
-        r.RevokeEnrolmentRequest,
-        r.EnrolmentReply,
-        "member.write",
-        _REPLICATED,
-    ),
-    _row(_MEMBER, "BackupState", r.BackupStateRequest, r.BackupPart, "state.read", kind=_STREAM),
-    _row(
-        _MEMBER,
-        "GetMemberCertificate",
-        r.GetMemberCertificateRequest,
-        r.MemberCertificateReply,
-        where=Where.MEMBER,
-    ),
-    _row(
-        _MEMBER,
-        "RenewMemberCertificate",
-        r.RenewMemberCertificateRequest,
-        r.MemberCertificateReply,
-        "member.write",
-        Effect.LOCAL,
-        where=Where.MEMBER,
-    ),
-    _row(
-        _MEMBER,
-        "GetTransportStatus",
-        r.GetTransportStatusRequest,
-        r.TransportStatusReply,
-        where=Where.MEMBER,
-    ),
-    _row(
-        _MEMBER,
-        "LocateMember",
-        r.LocateMemberRequest,
-        r.LocateMemberReply,
-        "member.write",
-        Effect.LOCAL,
-    ),
-    _row(
-        _IMAGE,
-        "PrefetchVmImage",
-        r.PrefetchVmImageRequest,
-        r.ImageReply,
-        "image.write",
-        _REPLICATED,
-    ),
-    _row(_IMAGE, "PinVmImage", r.PinVmImageRequest, r.ImageReply, "image.write", _REPLICATED),
-    _row(
-        _IMAGE,
-        "ReplicateVmImage",
-        r.ReplicateVmImageRequest,
-        r.ImageReply,
-        "image.write",
-        _REPLICATED,
-    ),
-    _row(
-        _IMAGE,
-        "DropVmImageCopy",
-        r.DropVmImageCopyRequest,
-        r.ImageReply,
-        "image.write",
-        Effect.LOCAL,
-        where=Where.NODE,
-    ),
-    _row(
-        _IMAGE,
-        "ListVmImageCopies",
-        r.ListVmImageCopiesRequest,
-        r.ListVmImageCopiesReply,
-        where=Where.NODE,
-    ),
-    _row(_IMAGE, "ListImageTransfers", r.ListImageTransfersRequest, r.ImageTransfersReply),
-    _row(
-        _IMAGE,
-        "WatchImageTransfers",
-        r.WatchImageTransfersRequest,
-        r.ImageTransfersReply,
-        kind=_STREAM,
-        waits=True,
-    ),
-    _row(
-        _IMAGE,
-        "CancelImageTransfer",
-        r.CancelImageTransferRequest,
-        r.CancelImageTransferReply,
-        "image.write",
-        Effect.LOCAL,
-        where=Where.NODE,
-    ),
-    _row("ClusterService", "GetPlatform", r.GetPlatformRequest, r.PlatformReply),
-    _row(
-        "ClusterService",
-        "RaisePlatform",
-        r.RaisePlatformRequest,
-        r.PlatformReply,
-        "platform.write",
-        _REPLICATED,
-    ),
-    _row("ClusterService", "GetPlacementRules", r.GetPlacementRulesRequest, r.PlacementRulesReply),
-    _row(
-        "ClusterService",
-        "SetPlacementRules",
-        r.SetPlacementRulesRequest,
-        r.PlacementRulesReply,
-        "placement.write",
-        _REPLICATED,
-    ),
-    _row("ClusterService", "GetImageRules", r.GetImageRulesRequest, r.ImageRulesReply),
-    _row(
-        "ClusterService",
-        "SetImageRules",
-        r.SetImageRulesRequest,
-        r.ImageRulesReply,
-        "image.rules",
-        _REPLICATED,
-    ),
-    _row(_POLICY, "ListPolicies", g.ListPoliciesRequest, g.ListPoliciesReply, "policy.read"),
-    _row(_POLICY, "SetPolicy", g.SetPolicyRequest, g.PolicyReply, "policy.write", _REPLICATED),
-    _row(
-        _POLICY, "DeletePolicy", g.DeletePolicyRequest, g.PolicyReply, "policy.write", _REPLICATED
-    ),
-    _row(_POLICY, "CheckPolicy", g.CheckPolicyRequest, g.CheckPolicyReply, "policy.read"),
-    _row(
-        _QUOTA,
-        "SetTenantQuota",
-        g.SetTenantQuotaRequest,
-        g.TenantQuotaReply,
-        "quota.write",
-        _REPLICATED,
-    ),
-    _row(_QUOTA, "GetTenantQuota", g.GetTenantQuotaRequest, g.TenantQuotaReply),
-    _row(_QUOTA, "ListTenantQuotas", g.ListTenantQuotasRequest, g.ListTenantQuotasReply),
-    _row(
-        _QUOTA,
-        "RemoveTenantQuota",
-        g.RemoveTenantQuotaRequest,
-        g.TenantQuotaReply,
-        "quota.write",
-        _REPLICATED,
-    ),
-    _row(
-        _SCHEDULE,
-        "SetBackupSchedule",
-        r.SetBackupScheduleRequest,
-        r.BackupScheduleReply,
-        "vm.write",
-        _REPLICATED,
-    ),
-    _row(_SCHEDULE, "GetBackupSchedule", r.GetBackupScheduleRequest, r.BackupScheduleReply),
-    _row(
-        _SCHEDULE, "ListBackupSchedules", r.ListBackupSchedulesRequest, r.ListBackupSchedulesReply
-    ),
-    _row(
-        _SCHEDULE,
-        "DeleteBackupSchedule",
-        r.DeleteBackupScheduleRequest,
-        r.BackupScheduleReply,
-        "vm.write",
-        _REPLICATED,
-    ),
-    _row(
-        _SCHEDULE,
-        "PruneBackupSchedule",
-        r.PruneBackupScheduleRequest,
-        r.PruneBackupScheduleReply,
-        "vm.write",
-        Effect.LOCAL,
-        waits=True,
-        where=Where.NODE,
-    ),
-    _row(_VM, "MigrateVm", r.MigrateVmRequest, r.MigrateVmReply, "vm.write", _REPLICATED),
-    _row(_OPERATION, "ListOperations", r.ListOperationsRequest, r.ListOperationsReply),
-    _row(_OPERATION, "GetOperation", r.GetOperationRequest, r.OperationReply, waits=True),
-    _row(
-        _OPERATION,
-        "FollowOperation",
-        r.FollowOperationRequest,
-        r.OperationReply,
-        kind=_STREAM,
-        waits=True,
-    ),
-    _row(
-        _OPERATION,
-        "CancelOperation",
-        r.CancelOperationRequest,
-        r.OperationReply,
-        "vm.write",
-        _REPLICATED,
-    ),
-    _row(
-        _OPERATION,
-        "ResolveOperation",
-        r.ResolveOperationRequest,
-        r.OperationReply,
-        "member.write",
-        _REPLICATED,
-    ),
-    _row(
-        _OPERATION,
-        "AdmitMigration",
-        r.AdmitMigrationRequest,
-        r.AdmitMigrationReply,
-        "cluster.migrate",
-        Effect.LOCAL,
-    ),
-    _row(_OPERATION, "MeasureVm", r.MeasureVmRequest, r.MeasureVmReply, "cluster.migrate"),
-    _row(_VM, "RecoverVm", r.RecoverVmRequest, r.RecoverVmReply, "member.write", _REPLICATED),
-    _row(
-        _OPERATION,
-        "CheckVmDisks",
-        r.CheckVmDisksRequest,
-        r.CheckVmDisksReply,
-        "cluster.migrate",
-        Effect.LOCAL,
-    ),
-    _row(_NODE, "ListOldDisks", r.ListOldDisksRequest, r.ListOldDisksReply),
-    _row(
-        _NODE,
-        "DeleteOldDisk",
-        r.DeleteOldDiskRequest,
-        r.DeleteOldDiskReply,
-        "node.write",
-        _REPLICATED,
-    ),
-    _row(_NODE, "CordonNode", r.CordonNodeRequest, r.NodeReply, "node.write", _REPLICATED),
-    _row(_NODE, "UncordonNode", r.UncordonNodeRequest, r.NodeReply, "node.write", _REPLICATED),
-    _row(_NODE, "DrainNode", r.DrainNodeRequest, r.PlanReply, "node.write", _REPLICATED),
-    _row(_NODE, "ReturnVms", r.ReturnVmsRequest, r.PlanReply, "node.write", _REPLICATED),
-    _row(
-        "ClusterService",
-        "BalanceCluster",
-        r.BalanceClusterRequest,
-        r.PlanReply,
-        "node.write",
-        _REPLICATED,
-    ),
-)
+    _row(_VM, r.CreateVmRequest, r.VmReply, "vm.write", _REPLICATED, group=ServiceGroup.SCHEDULING),
+    _row(_VM, r.UpdateVmRequest, r.VmReply, "vm.write", _REPLICATED),
+    _row(_VM, r.ApplyVmRequest, r.ApplyVmReply, "vm.write", _REPLICATED,
+         group=ServiceGroup.SCHEDULING,
+         equivalents=("CreateVm", "CloneVm", "UpdateVm", "RenameVm", "DeleteVm", *_POWER_METHODS)),
+    _row(_VM, r.StartVmRequest, r.VmReply, "vm.write", _REPLICATED),
+    _row(_VM, r.StopVmRequest, r.VmReply, "vm.write", _REPLICATED),
+    _row(_VM, r.DeleteVmRequest, r.VmReply, "vm.write", _REPLICATED),
+    _row(_VM, r.ListVmsRequest, r.ListVmsReply),
+    _row(_VM, r.GetVmStatusRequest, r.VmReply),
+    _row(_VM, r.WaitVmRequest, r.WaitVmReply, waits=True, where=Where.VM_NODE),
+    _row(_VM, r.ReadVmConsoleRequest, r.ConsoleChunk, "console.read",
+         kind=_STREAM, waits=True, where=Where.VM_NODE),
+    _row(_IMAGE, r.ShareVmImageRequest, r.ImportProgress, "image.import_path", _REPLICATED,
+         _STREAM),
+    _row(_IMAGE, r.UploadVmImageRequest, r.ImageReply, "image.write", _REPLICATED, Kind.UPLOAD),
+    _row(_IMAGE, r.GetVmImageUploadRequest, r.GetVmImageUploadReply, "image.write"),
+    _row(_IMAGE, r.ApplyVmImageRequest, r.ApplyVmImageReply, "image.write", _REPLICATED,
+         where=Where.IMAGE_NODE,
+         equivalents=("UploadVmImage", "DeleteVmImage", *_DISTRIBUTION_METHODS)),
+    _row(_IMAGE, r.GetVmImageRequest, r.ImageReply),
+    _row(_IMAGE, r.ListVmImagesRequest, r.ListVmImagesReply, resource=ResourceKind.IMAGE_LIST),
+    _row(_IMAGE, r.DeleteVmImageRequest, r.ImageReply, "image.write", _REPLICATED),
+    _row(_IMAGE, r.FetchVmImageRequest, r.ImportProgress, "image.write", _REPLICATED, _STREAM),
+    _row(_IMAGE, r.VerifyVmImageRequest, r.VerifyProgress, "image.write", _LOCAL, _STREAM,
+         where=Where.IMAGE_NODE),
+    _row(_IMAGE, r.ExportVmImageRequest, r.ImageExtent, "image.write",
+         kind=_STREAM, where=Where.IMAGE_NODE),
+    _row(_CLUSTER, r.GetClusterStatusRequest, r.GetClusterStatusReply),
+    _row(_CLUSTER, r.HealthCheckRequest, r.HealthCheckReply,
+         needs_quorum=False, group=ServiceGroup.HEALTH),
+    _row(_CLUSTER, r.JoinClusterRequest, r.JoinClusterReply, "cluster.join", _REPLICATED),
+    _row(_CLUSTER, r.RenewCertificateRequest, r.RenewCertificateReply, "cluster.renew", _LOCAL),
+    _row(_NODE, r.ListNodesRequest, r.ListNodesReply),
+    _row(_NODE, r.EnterClusterRequest, r.EnterClusterReply, "cluster.enter", _LOCAL,
+         needs_quorum=False),
+    _row(_NODE, r.LeaveClusterRequest, r.LeaveClusterReply, "cluster.enter", _LOCAL,
+         needs_quorum=False),
+    _row(_NODE, r.StartVmAloneRequest, r.VmReply, "vm.alone", _LOCAL, needs_quorum=False),
+    _row(_TOKEN, r.CreateTokenRequest, r.TokenReply, "token.write", _REPLICATED),
+    _row(_TOKEN, r.ListTokensRequest, r.ListTokensReply, "token.read"),
+    _row(_TOKEN, r.RevokeTokenRequest, r.TokenReply, "token.write", _REPLICATED),
+    _row(_VM, r.PauseVmRequest, r.VmReply, "vm.write", _REPLICATED),
+    _row(_VM, r.ResumeVmRequest, r.VmReply, "vm.write", _REPLICATED),
+    _row(_VM, r.RestartVmRequest, r.VmReply, "vm.write", _REPLICATED),
+    _row(_VM, r.ResetVmRequest, r.VmReply, "vm.write", _REPLICATED),
+    _row(_VM, r.ConsoleInput, r.ConsoleChunk, "console.write", _LOCAL, Kind.BIDIRECTIONAL,
+         waits=True, where=Where.VM_NODE, name="OpenVmConsole"),
+    _row(_AUDIT, r.ListAuditEventsRequest, r.ListAuditEventsReply, "audit.read",
+         kind=_STREAM, where=Where.EVERY),
+    _row(_AUDIT, r.VerifyAuditRequest, r.VerifyAuditReply, "audit.read"),
+    _row(_VM, r.ExecInVmRequest, r.ExecInVmReply, "vm.exec", _LOCAL, _STREAM,
+         waits=True, where=Where.VM_NODE),
+    _row(_VM, r.CopyToVmRequest, r.CopyToVmReply, "vm.exec", _LOCAL, Kind.UPLOAD,
+         where=Where.VM_NODE),
+    _row(_VM, r.CopyFromVmRequest, r.CopyFromVmReply, "vm.exec", _LOCAL, _STREAM,
+         where=Where.VM_NODE),
+    _row(_VM, r.DisplayInput, r.DisplayChunk, "console.write", _LOCAL, Kind.BIDIRECTIONAL,
+         waits=True, where=Where.VM_NODE, name="OpenVmDisplay"),
+    _row(_VM, r.CreateVmSnapshotRequest, r.VmSnapshotReply, "vm.write", _REPLICATED),
+    _row(_VM, r.DeleteVmSnapshotRequest, r.VmSnapshotReply, "vm.write", _REPLICATED),
+    _row(_VM, r.RevertVmSnapshotRequest, r.VmSnapshotReply, "vm.write", _REPLICATED),
+    _row(_VM, r.ListVmSnapshotsRequest, r.ListVmSnapshotsReply),
+    _row(_VM, r.WaitVmSnapshotRequest, r.VmSnapshotReply, waits=True),
+    _row(_VOLUME, r.CreateVolumeRequest, r.VolumeReply, "vm.write", _REPLICATED),
+    _row(_VOLUME, r.ResizeVolumeRequest, r.VolumeReply, "vm.write", _REPLICATED),
+    _row(_VOLUME, r.DeleteVolumeRequest, r.VolumeReply, "vm.write", _REPLICATED),
+    _row(_VOLUME, r.ApplyVolumeRequest, r.ApplyVolumeReply, "vm.write", _REPLICATED,
+         equivalents=("CreateVolume", "ResizeVolume", "DeleteVolume")),
+    _row(_VOLUME, r.GetVolumeRequest, r.VolumeReply, waits=True),
+    _row(_VOLUME, r.ListVolumesRequest, r.ListVolumesReply),
+    _row(_VM, r.CloneVmRequest, r.VmReply, "vm.write", _REPLICATED, group=ServiceGroup.SCHEDULING),
+    _row(_VM, r.RenameVmRequest, r.VmReply, "vm.write", _REPLICATED),
+    _row(_VM, r.ExportVmRequest, r.VmArchivePart, "vm.write",
+         kind=_STREAM, where=Where.VM_NODE, group=ServiceGroup.MIGRATION),
+    _row(_VM, r.ImportVmRequest, r.VmReply, "vm.write", _REPLICATED, Kind.UPLOAD,
+         group=ServiceGroup.MIGRATION),
+    _row(_VM, r.ListForeignDomainsRequest, r.ListForeignDomainsReply, "image.import_path",
+         group=ServiceGroup.MIGRATION),
+    _row(_VM, r.DiscardForeignDomainRequest, r.DiscardForeignDomainReply, "image.import_path",
+         _LOCAL, group=ServiceGroup.MIGRATION),
+    _row(_VM, r.AdoptVmRequest, r.AdoptProgress, "image.import_path", _REPLICATED, _STREAM,
+         group=ServiceGroup.MIGRATION),
+    _row(_VM, r.BackupVmRequest, r.BackupVmProgress, "vm.write", _REPLICATED, _STREAM,
+         waits=True, where=Where.VM_NODE),
+    _row(_VM, r.ListVmBackupsRequest, r.ListVmBackupsReply,
+         where=Where.STORE_NODE, resource=ResourceKind.BACKUPS),
+    _row(_VM, r.VerifyVmBackupsRequest, r.VerifyVmBackupsProgress, "vm.write", _LOCAL, _STREAM,
+         waits=True, where=Where.STORE_NODE, resource=ResourceKind.BACKUPS),
+    _row(_VM, r.DeleteVmBackupsRequest, r.DeleteVmBackupsReply, "vm.write", _REPLICATED,
+         waits=True, where=Where.STORE_NODE, resource=ResourceKind.BACKUPS),
+    _row(_VM, r.RestoreVmRequest, r.RestoreVmProgress, "vm.write", _REPLICATED, _STREAM,
+         waits=True, where=Where.STORE_NODE, resource=ResourceKind.BACKUPS),
+    _row(_VM, r.RestoreVmDiskRequest, r.RestoreVmDiskProgress, "vm.write", _REPLICATED, _STREAM,
+         waits=True, where=Where.STORE_NODE, resource=ResourceKind.BACKUPS),
+    _row(_VM, r.ListVmBackupStoresRequest, r.ListVmBackupStoresReply, where=Where.NODE),
+    _row(_VM, r.InitVmBackupStoreRequest, r.InitVmBackupStoreReply, "node.write", _LOCAL,
+         where=Where.NODE),
+    _row(_MEMBER, r.ListMembersRequest, r.ListMembersReply, where=Where.LEADER, needs_quorum=False),
+    _row(_MEMBER, r.SetMemberRoleRequest, r.MemberReply, "member.write", _REPLICATED),
+    _row(_MEMBER, r.RemoveMemberRequest, r.MemberReply, "member.write", _REPLICATED, waits=True),
+    _row(_MEMBER, r.TransferLeadershipRequest, r.MemberReply, "member.write", _LOCAL,
+         where=Where.LEADER),
+    _row(_MEMBER, r.CreateEnrolmentRequest, r.EnrolmentReply, "member.write", _REPLICATED),
+    _row(_MEMBER, r.ListEnrolmentsRequest, r.ListEnrolmentsReply, "token.read"),
+    _row(_MEMBER, r.RevokeEnrolmentRequest, r.EnrolmentReply, "member.write", _REPLICATED),
+    _row(_MEMBER, r.BackupStateRequest, r.BackupPart, "state.read", kind=_STREAM),
+    _row(_MEMBER, r.GetMemberCertificateRequest, r.MemberCertificateReply,
+         where=Where.MEMBER, needs_quorum=False),
+    _row(_MEMBER, r.RenewMemberCertificateRequest, r.MemberCertificateReply, "member.write",
+         _LOCAL, where=Where.MEMBER, needs_quorum=False),
+    _row(_MEMBER, r.GetTransportStatusRequest, r.TransportStatusReply,
+         where=Where.MEMBER, needs_quorum=False),
+    _row(_MEMBER, r.LocateMemberRequest, r.LocateMemberReply, "member.write", _LOCAL,
+         needs_quorum=False),
+    _row(_IMAGE, r.PrefetchVmImageRequest, r.ImageReply, "image.write", _REPLICATED),
+    _row(_IMAGE, r.PinVmImageRequest, r.ImageReply, "image.write", _REPLICATED),
+    _row(_IMAGE, r.ReplicateVmImageRequest, r.ImageReply, "image.write", _REPLICATED),
+    _row(_IMAGE, r.DropVmImageCopyRequest, r.ImageReply, "image.write", _LOCAL, where=Where.NODE),
+    _row(_IMAGE, r.ListVmImageCopiesRequest, r.ListVmImageCopiesReply,
+         where=Where.NODE, resource=ResourceKind.IMAGE_LIST),
+    _row(_IMAGE, r.ListImageTransfersRequest, r.ImageTransfersReply,
+         resource=ResourceKind.IMAGE_LIST),
+    _row(_IMAGE, r.WatchImageTransfersRequest, r.ImageTransfersReply,
+         kind=_STREAM, waits=True, resource=ResourceKind.IMAGE_LIST),
+    _row(_IMAGE, r.CancelImageTransferRequest, r.CancelImageTransferReply, "image.write", _LOCAL,
+         where=Where.NODE),
+    _row(_CLUSTER, r.GetPlatformRequest, r.PlatformReply),
+    _row(_CLUSTER, r.RaisePlatformRequest, r.PlatformReply, "platform.write", _REPLICATED),
+    _row(_CLUSTER, r.GetPlacementRulesRequest, r.PlacementRulesReply),
+    _row(_CLUSTER, r.SetPlacementRulesRequest, r.PlacementRulesReply, "placement.write",
+         _REPLICATED),
+    _row(_CLUSTER, r.GetImageRulesRequest, r.ImageRulesReply),
+    _row(_CLUSTER, r.SetImageRulesRequest, r.ImageRulesReply, "image.rules", _REPLICATED),
+    _row(_POLICY, g.ListPoliciesRequest, g.ListPoliciesReply, "policy.read"),
+    _row(_POLICY, g.SetPolicyRequest, g.PolicyReply, "policy.write", _REPLICATED),
+    _row(_POLICY, g.DeletePolicyRequest, g.PolicyReply, "policy.write", _REPLICATED),
+    _row(_POLICY, g.CheckPolicyRequest, g.CheckPolicyReply, "policy.read"),
+    _row(_QUOTA, g.SetTenantQuotaRequest, g.TenantQuotaReply, "quota.write", _REPLICATED),
+    _row(_QUOTA, g.GetTenantQuotaRequest, g.TenantQuotaReply),
+    _row(_QUOTA, g.ListTenantQuotasRequest, g.ListTenantQuotasReply),
+    _row(_QUOTA, g.RemoveTenantQuotaRequest, g.TenantQuotaReply, "quota.write", _REPLICATED),
+    _row(_SCHEDULE, r.SetBackupScheduleRequest, r.BackupScheduleReply, "vm.write", _REPLICATED),
+    _row(_SCHEDULE, r.GetBackupScheduleRequest, r.BackupScheduleReply),
+    _row(_SCHEDULE, r.ListBackupSchedulesRequest, r.ListBackupSchedulesReply),
+    _row(_SCHEDULE, r.DeleteBackupScheduleRequest, r.BackupScheduleReply, "vm.write", _REPLICATED),
+    _row(_SCHEDULE, r.PruneBackupScheduleRequest, r.PruneBackupScheduleReply, "vm.write", _LOCAL,
+         waits=True, where=Where.NODE),
+    _row(_VM, r.MigrateVmRequest, r.MigrateVmReply, "vm.write", _REPLICATED,
+         group=ServiceGroup.MIGRATION),
+    _row(_OPERATION, r.ListOperationsRequest, r.ListOperationsReply),
+    _row(_OPERATION, r.GetOperationRequest, r.OperationReply, waits=True),
+    _row(_OPERATION, r.FollowOperationRequest, r.OperationReply, kind=_STREAM, waits=True),
+    _row(_OPERATION, r.CancelOperationRequest, r.OperationReply, "vm.write", _REPLICATED),
+    _row(_OPERATION, r.ResolveOperationRequest, r.OperationReply, "member.write", _REPLICATED),
+    _row(_OPERATION, r.AdmitMigrationRequest, r.AdmitMigrationReply, "cluster.migrate", _LOCAL),
+    _row(_OPERATION, r.MeasureVmRequest, r.MeasureVmReply, "cluster.migrate"),
+    _row(_VM, r.RecoverVmRequest, r.RecoverVmReply, "member.write", _REPLICATED),
+    _row(_OPERATION, r.CheckVmDisksRequest, r.CheckVmDisksReply, "cluster.migrate", _LOCAL),
+    _row(_NODE, r.ListOldDisksRequest, r.ListOldDisksReply),
+    _row(_NODE, r.DeleteOldDiskRequest, r.DeleteOldDiskReply, "node.write", _REPLICATED),
+    _row(_NODE, r.CordonNodeRequest, r.NodeReply, "node.write", _REPLICATED,
+         resource=ResourceKind.NODE),
+    _row(_NODE, r.UncordonNodeRequest, r.NodeReply, "node.write", _REPLICATED,
+         resource=ResourceKind.NODE),
+    _row(_NODE, r.DrainNodeRequest, r.PlanReply, "node.write", _REPLICATED,
+         resource=ResourceKind.NODE),
+    _row(_NODE, r.ReturnVmsRequest, r.PlanReply, "node.write", _REPLICATED,
+         resource=ResourceKind.NODE),
+    _row(_CLUSTER, r.BalanceClusterRequest, r.PlanReply, "node.write", _REPLICATED),
+)  # fmt: skip
 
 BY_KEY: dict[str, Method] = {method.key: method for method in METHODS}
 

@@ -43,26 +43,16 @@ from blixard.services.authz.authorizer import Judge
 from blixard.services.base.call import Call
 from blixard.services.base.context import Core, Request, ScopedCore
 from blixard.services.base.resources import THING, check_kept, named
-from blixard.services.handlers import handlers
 from blixard.services.images.orphan_sweep import Arrivals
 from blixard.services.importing.orphans import bases
+from blixard.services.registry import check, handlers
 from blixard.services.sessions import Sessions
 from blixard.services.shutdown import Stopping
 from blixard.services.validation.normalize import respelled
-from blixard.services.validation.stage import check
 from blixard.state.results import FUTURE_SLACK_MS, taken_from_ms
 
 HEALTH = "ClusterService/HealthCheck"
 """The only method that clients can call before the daemon is ready. It reports the reason."""
-WITHOUT_MAJORITY = frozenset(
-    {
-        *(HEALTH, "MemberService/ListMembers"),
-        *("NodeService/EnterCluster", "NodeService/LeaveCluster", "NodeService/StartVmAlone"),
-        *("MemberService/GetMemberCertificate", "MemberService/RenewMemberCertificate"),
-        *("MemberService/GetTransportStatus", "MemberService/LocateMember"),
-    }
-)
-"""Methods that concern only the local node or its view, and so must work without quorum."""
 
 SCOPES_MAX = 256
 """Maximum number of tenant sets whose scoped view of the state is cached."""
@@ -259,7 +249,7 @@ class Pipeline:
 
     async def _linearize(self, call: Call) -> None:
         """Wait until the state and policies include every change acknowledged before the call."""
-        if call.method.key not in WITHOUT_MAJORITY:
+        if call.method.needs_quorum:
             await self._core.consensus.read_index()
         if self.judge.behind(self._core.state):
             await self.judge.prepare(self._core.state)

@@ -22,8 +22,8 @@ from blixard.services.base.call import Call
 from blixard.services.base.context import Core
 from blixard.services.fair_queue import Turns
 from blixard.services.guest.console_handoff import is_console, moving_on
-from blixard.services.pipeline import WITHOUT_MAJORITY, Pipeline
-from blixard.services.validation.version_gate import check_known
+from blixard.services.pipeline import Pipeline
+from blixard.services.registry import check_known
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import why_unknown
 
@@ -91,7 +91,7 @@ class Router:
         where = _where(call)
         if where is Where.HERE or self._alone():
             return await self._pipeline.unary(call)
-        if where is Where.LEADER and call.method.key in WITHOUT_MAJORITY:
+        if where is Where.LEADER and not call.method.needs_quorum:
             return await self._at_leader_or_here(call)
         if where is Where.LEADER:
             return await self._at_leader(call)

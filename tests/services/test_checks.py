@@ -13,7 +13,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY, METHODS, Effect
-from blixard.services.validation.stage import check
+from blixard.services.registry import check
 
 W = WaitCondition
 SHA = "ab" * 32

@@ -29,7 +29,7 @@ from blixard.model.standby import StandbyRecord
 from blixard.model.vm import DesiredState, Power, Vm, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY, METHODS, Effect, Kind
 from blixard.security.policy import Permission, allowed
-from blixard.services.handlers import handlers
+from blixard.services.registry import handlers
 from blixard.state.results import FUTURE_SLACK_MS
 from tests.services.conftest import CONTENT
 from tests.support.archives import MANIFEST, whole

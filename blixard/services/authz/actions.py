@@ -26,6 +26,7 @@ from blixard.model.vm_backup import relabelled
 from blixard.model.vm_fields import differing
 from blixard.model.vm_recovery import DeleteOldDisk, RecoverVm
 from blixard.scheduler.vm.update import seen_power
+from blixard.schema.methods import METHODS
 from blixard.security.policy import CLUSTER, Resource
 from blixard.services.base.call import Call
 from blixard.services.base.resources import current_vm, of, of_backup
@@ -41,24 +42,8 @@ TAKE_BACKUP, DELETE_BACKUPS = "VmService/BackupVm", "VmService/DeleteVmBackups"
 NEW_VM = "VmService/CreateVm"
 """Forbidding this method also forbids creating a VM by cloning, importing or adopting."""
 
-STANDS_FOR: Mapping[str, tuple[str, ...]] = {
-    "VmService/ApplyVm": (
-        *("VmService/CreateVm", "VmService/CloneVm", "VmService/UpdateVm", "VmService/RenameVm"),
-        *("VmService/DeleteVm", "VmService/StartVm", "VmService/StopVm", "VmService/RestartVm"),
-        "VmService/PauseVm",
-    ),
-    "VolumeService/ApplyVolume": tuple(
-        f"VolumeService/{name}Volume" for name in ("Create", "Resize", "Delete")
-    ),
-    "VmImageService/ApplyVmImage": tuple(
-        f"VmImageService/{name}VmImage"
-        for name in ("Upload", "Delete", "Pin", "Prefetch", "Replicate")
-    ),
-}
-"""Maps each declarative method to its imperative equivalents.
-
-A caller that may make a change with the imperative methods may also make it declaratively.
-"""
+STANDS_FOR = {method.key: method.equivalents for method in METHODS if method.equivalents}
+"""Maps each declarative method to its imperative equivalents."""
 
 
 class Action(NamedTuple):

@@ -18,7 +18,7 @@ from blixard.model.vm import VmSpec
 from blixard.model.vm_backup import VmBackup
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler.vm.disks import find_image
-from blixard.schema.methods import Effect
+from blixard.schema.methods import Effect, ResourceKind
 from blixard.security.policy import CLUSTER, Resource
 from blixard.security.principal import Principal
 from blixard.services.base.call import Call
@@ -40,9 +40,9 @@ def resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
         return tuple(dict.fromkeys(_backup(state, backup) for backup in call.backups))
     if (node := _node(call, state)) is not None:
         return (replace(CLUSTER, node=node),)
-    if call.method.service == "BackupScheduleService":
+    if call.method.resource is ResourceKind.SCHEDULE:
         return (_schedule(call, state),)
-    find = _FINDERS.get(call.method.service)
+    find = _FINDERS.get(call.method.resource)
     if find is None:
         return _CLUSTER
     kind, name, record = find(state, call.request)
@@ -70,8 +70,8 @@ def resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
 def _node(call: Call, state: ClusterState) -> str | None:
     """Return the node that a call refers to, directly or via a multi-VM operation, or None."""
     request: Any = call.request
-    if isinstance(request, _ABOUT_NODES):
-        return request.name
+    if call.method.resource is ResourceKind.NODE:
+        return str(request.name)
     operation = _named_operation(call, state)
     if operation is None or operation.plan is UNSET:
         return None
@@ -79,7 +79,7 @@ def _node(call: Call, state: ClusterState) -> str | None:
 
 
 def _named_operation(call: Call, state: ClusterState) -> OperationRecord | None:
-    if call.method.service != "OperationService":
+    if call.method.resource is not ResourceKind.OPERATION:
         return None
     return state.operations.get(getattr(call.request, "id", ""))
 
@@ -90,7 +90,7 @@ def awaits_backups(call: Call, state: ClusterState) -> bool:
     This is the case if the request gives backup IDs, or a name that no VM currently has.
     """
     request: Any = call.request
-    if call.backups is not None or not isinstance(request, _ABOUT_BACKUPS):
+    if call.backups is not None or call.method.resource is not ResourceKind.BACKUPS:
         return False
     tenants = call.principal.tenants
     if tenants and getattr(request, "tenant", "") not in {"", *tenants}:
@@ -122,7 +122,7 @@ def resolved(call: Call, state: ClusterState) -> Resource | None:
         backup = call.backups[0]
         found = _backup(state, backup)
         return found if backup.tenant in {"", found.tenant} else of_backup(backup)
-    if call.method.service == "BackupScheduleService":
+    if call.method.resource is ResourceKind.SCHEDULE:
         schedule = _schedule(call, state)
         return replace(schedule, kind="schedule") if schedule.name in state.schedules else None
     record = named(call, state).get(THING)
@@ -180,11 +180,11 @@ def check_kept(call: Call, state: ClusterState) -> None:
     :raises BlixardError: FAILED_PRECONDITION.
     """
     asked = getattr(call.request, "tenant", "")
-    if isinstance(call.request, _ABOUT_BACKUPS):
+    if call.method.resource is ResourceKind.BACKUPS:
         return  # the current owner of the name need not be the owner of the backup
-    if not asked or call.method.service not in {"VmService", "VolumeService"}:
+    if not asked or call.method.resource not in {ResourceKind.VM, ResourceKind.VOLUME}:
         return
-    kind, name, record = _FINDERS[call.method.service](state, call.request)
+    kind, name, record = _FINDERS[call.method.resource](state, call.request)
     moved = getattr(call.request, "new_tenant", "")
     if record is not None and record.owner not in {asked, moved}:
         how = "new_tenant moves it" if kind == "vm" else "it moves with its VM alone"
@@ -203,9 +203,9 @@ def new_owner(principal: Principal, asked: str) -> str:
 
 
 def _vm(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
-    if isinstance(request, r.MigrateVmRequest):
-        return "vm", request.vm_name, state.vm(request.vm_name)
     fields = request.__struct_fields__
+    if "vm_name" in fields:
+        return "vm", request.vm_name, state.vm(request.vm_name)
     name = request.spec.name if "spec" in fields else request.name if "name" in fields else ""
     found = state.vm(name) if name else None
     if found is None and isinstance(request, r.ApplyVmRequest) and request.new_name:
@@ -235,7 +235,7 @@ def _attached(state: ClusterState, request: Any, record: Record | None) -> tuple
 def images_used(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     """Return the images that the request newly uses as a VM's base image or in a CD-ROM drive."""
     spec = getattr(call.request, "spec", None)
-    if call.method.service != "VmService" or not isinstance(spec, VmSpec):
+    if call.method.resource is not ResourceKind.VM or not isinstance(spec, VmSpec):
         return ()
     _, _, record = _vm(state, call.request)
     source = _source(state, call.request)
@@ -256,11 +256,11 @@ def images_used(call: Call, state: ClusterState) -> tuple[Resource, ...]:
 
 def named(call: Call, state: ClusterState) -> dict[str, Record]:
     """Return the existing records that a call names, by request field. `THING` is the subject."""
-    find = _FINDERS.get(call.method.service)
+    find = _FINDERS.get(call.method.resource)
     if find is None:
         return {}
     found: dict[str, Record | None] = {THING: find(state, call.request)[2]}
-    if call.method.service == "VmService":
+    if call.method.resource is ResourceKind.VM:
         found["clone_of"] = _source(state, call.request)
         spec = getattr(call.request, "spec", None)
         if isinstance(spec, VmSpec):
@@ -293,8 +293,6 @@ def _volume(state: ClusterState, request: Any) -> tuple[str, str, Record | None]
 
 
 def _image(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
-    if isinstance(request, _IMAGE_LISTS):
-        return "image", getattr(request, "name", ""), None
     record: ImageRecord | None
     if request.name and request.version:
         record = state.images.get(f"{request.name}:{request.version}")
@@ -305,29 +303,16 @@ def _image(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
     return "image", request.name if record is None else record.key, record
 
 
-_IMAGE_LISTS = (
-    r.ListVmImagesRequest,
-    r.ListVmImageCopiesRequest,
-    r.ListImageTransfersRequest,
-    r.WatchImageTransfersRequest,
-)
-_ABOUT_BACKUPS = (
-    r.ListVmBackupsRequest,
-    r.VerifyVmBackupsRequest,
-    r.DeleteVmBackupsRequest,
-    r.RestoreVmRequest,
-    r.RestoreVmDiskRequest,
-)
-_ABOUT_NODES = (
-    r.CordonNodeRequest,
-    r.UncordonNodeRequest,
-    r.DrainNodeRequest,
-    r.ReturnVmsRequest,
-)
+def _image_list(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
+    return "image", getattr(request, "name", ""), None
+
+
 _CLUSTER = (CLUSTER,)
-_FINDERS: Mapping[str, Callable[[ClusterState, Any], tuple[str, str, Record | None]]] = {
-    "VmService": _vm,
-    "VolumeService": _volume,
-    "VmImageService": _image,
-    "OperationService": _operation,
+_FINDERS: Mapping[ResourceKind, Callable[[ClusterState, Any], tuple[str, str, Record | None]]] = {
+    ResourceKind.VM: _vm,
+    ResourceKind.BACKUPS: _vm,
+    ResourceKind.VOLUME: _volume,
+    ResourceKind.IMAGE: _image,
+    ResourceKind.IMAGE_LIST: _image_list,
+    ResourceKind.OPERATION: _operation,
 }

@@ -7,35 +7,16 @@ silently ignore unknown fields. An upgraded leader rejects the same requests wit
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
 from blixard.model import command as c
 from blixard.model import hardware, quiesce
+from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.model.schedule import SCHEDULES_LEVEL
 from blixard.model.standby import PROTECT_LEVEL
 from blixard.model.vm import VmSpec
-from blixard.model.vm_recovery import RECOVERY_LEVEL
-from blixard.services.base.call import Call
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import why_not_yet
 
-_METHODS = {
-    "ClusterService/RaisePlatform": c.PLATFORM_LEVEL,
-    "VmService/MigrateVm": c.MOVING_LEVEL,
-    "OperationService/CancelOperation": c.MOVING_LEVEL,
-    "OperationService/ResolveOperation": c.MOVING_LEVEL,
-    "VmService/RestoreVmDisk": c.INTEGRITY_LEVEL,
-    "VmService/RecoverVm": RECOVERY_LEVEL,
-    "NodeService/DeleteOldDisk": RECOVERY_LEVEL,
-    "BackupScheduleService/SetBackupSchedule": SCHEDULES_LEVEL,
-    "BackupScheduleService/DeleteBackupSchedule": SCHEDULES_LEVEL,
-    "NodeService/CordonNode": c.PLACEMENT_LEVEL,
-    "NodeService/UncordonNode": c.PLACEMENT_LEVEL,
-    "NodeService/DrainNode": c.PLACEMENT_LEVEL,
-    "NodeService/ReturnVms": c.PLACEMENT_LEVEL,
-    "ClusterService/BalanceCluster": c.PLACEMENT_LEVEL,
-}
 _FIELDS = {
     "platform": c.PLATFORM_LEVEL,
     "checksum": c.SOURCE_LEVEL,
@@ -59,18 +40,17 @@ _SPEC = {
 _EMPTY = VmSpec()
 
 
-def check_known(state: ClusterState, call: Call) -> None:
-    """Raise FAILED_PRECONDITION, with the field, if a call uses a feature that some nodes lack."""
-    for field, level in _said(call):
+def check_levels(state: ClusterState, request: Value, method_level: int) -> None:
+    """Raise FAILED_PRECONDITION if some nodes lack the method's feature level or a field's."""
+    for field, level in _said(request, method_level):
         if reason := why_not_yet(state, level):
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field=field)
 
 
-def _said(call: Call) -> Iterator[tuple[str, int]]:
+def _said(request: Value, method_level: int) -> Iterator[tuple[str, int]]:
     """Yield each version-gated field of a call ('' for the method) with its feature level."""
-    if level := _METHODS.get(call.method.key):
-        yield "", level
-    request: Any = call.request
+    if method_level:
+        yield "", method_level
     for name, level in _FIELDS.items():
         if getattr(request, name, None):
             yield name, level

@@ -19,8 +19,7 @@ from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, NicSpec, VmSpec
 from blixard.schema.methods import METHODS
 from blixard.security.enrolment import mint
-from blixard.services.validation.fields import REQUESTS
-from blixard.services.validation.stage import check
+from blixard.services.registry import REQUESTS, check
 from blixard.transport.http import openapi
 from blixard.transport.http.openapi_rules import RULES
 

@@ -18,7 +18,6 @@ from blixard.model.transport import (
     TransportMode,
 )
 from blixard.schema.methods import METHODS, Effect, method
-from blixard.transport.strategy.groups import OF_SERVICE, group_of
 from blixard.transport.strategy.rules import (
     Rules,
     Ways,
@@ -41,9 +40,8 @@ RULES = st.builds(
 OFFERS = st.sets(st.sampled_from(TransportKind))
 
 
-def test_every_method_has_a_group_and_every_group_a_method() -> None:
-    assert {row.service for row in METHODS} == set(OF_SERVICE)
-    assert {group_of(row) for row in METHODS} == set(ServiceGroup)
+def test_every_group_has_a_method() -> None:
+    assert {row.group for row in METHODS} == set(ServiceGroup)
 
 
 @pytest.mark.parametrize(
@@ -60,7 +58,7 @@ def test_every_method_has_a_group_and_every_group_a_method() -> None:
     ],
 )
 def test_groups(key: str, group: str) -> None:
-    assert group_of(method(*key.split("/"))) == group
+    assert method(*key.split("/")).group == group
 
 
 def test_the_words_are_those_of_the_configuration() -> None:

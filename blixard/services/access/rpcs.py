@@ -1,0 +1,90 @@
+"""Declares the RPCs for tokens, policies and quotas."""
+
+from __future__ import annotations
+
+from blixard.model import governing_requests as g
+from blixard.model import requests as r
+from blixard.model import validate as v
+from blixard.model.cluster import Role
+from blixard.model.errors import invalid
+from blixard.model.rule import Rule
+from blixard.model.validate import TOKEN_ID, VM_NAME, line
+from blixard.security.policy import DELEGABLE, allowed
+from blixard.services.access.policies_quotas import PolicyService, QuotaService
+from blixard.services.access.tokens import TokenService
+from blixard.services.base.rpc import Rpc
+from blixard.services.validation import policies as policy_checks
+from blixard.services.validation.fields import (
+    ANY_TENANT,
+    DAY,
+    NAME,
+    SECRET,
+    TENANT,
+    required,
+    seconds,
+)
+
+TOKEN_SECONDS_MAX = 10 * 365 * DAY
+TOKEN_TENANTS_MAX = 32
+TOKEN_NAME_MAX = 128
+
+
+def _tenants(value: tuple[str, ...], field: str) -> None:
+    if len(value) > TOKEN_TENANTS_MAX:
+        raise invalid(field, f"{len(value)} are too many: at most {TOKEN_TENANTS_MAX}")
+    for tenant in value:
+        v.tenant(tenant, field)
+
+
+_QUOTA = {"tenant": required("whose quota it is", policy_checks.quota_of(ANY_TENANT))}
+_POLICY_TEXT = {"text": policy_checks.POLICY_TEXT}
+
+
+def _check_create_token(request: r.CreateTokenRequest) -> None:
+    if not request.delegated:
+        return
+    if not request.tenants:
+        raise invalid("delegated", "belongs to a token with tenants: others reach all there is")
+    may = [role for role in Role if any(allowed(role, right) for right in DELEGABLE)]
+    if request.role not in may:
+        names = " or ".join(role.value for role in may)
+        raise invalid(
+            "role", f"a delegated token sees to tokens and the audit log, which takes role {names}"
+        )
+
+
+_tokens, _policies, _quotas = TokenService(), PolicyService(), QuotaService()
+
+RPCS = (
+    Rpc(
+        r.CreateTokenRequest,
+        _tokens.create_token,
+        {
+            **SECRET,
+            "name": required(
+                "say whom or what the token is for", line(TOKEN_NAME_MAX), minLength=1
+            ),
+            "role": required("admin, operator, viewer, auditor or metrics"),
+            "ttl_seconds": seconds(TOKEN_SECONDS_MAX),
+            "tenants": Rule(
+                _tenants,
+                {"maxItems": TOKEN_TENANTS_MAX, "items": {"type": "string", **TENANT.keywords}},
+            ),
+        },
+        check=_check_create_token,
+    ),
+    Rpc(r.ListTokensRequest, _tokens.list_tokens),
+    Rpc(r.RevokeTokenRequest, _tokens.revoke_token, {"id": TOKEN_ID}),
+    Rpc(g.ListPoliciesRequest, _policies.list_policies),
+    Rpc(g.SetPolicyRequest, _policies.set_policy, {"name": VM_NAME, **_POLICY_TEXT}),
+    Rpc(g.DeletePolicyRequest, _policies.delete_policy, NAME),
+    Rpc(g.CheckPolicyRequest, _policies.check_policy, _POLICY_TEXT),
+    Rpc(
+        g.SetTenantQuotaRequest,
+        _quotas.set_tenant_quota,
+        {**_QUOTA, "limits": policy_checks.LIMITS, "backup_limits": policy_checks.BACKUP_LIMITS},
+    ),
+    Rpc(g.GetTenantQuotaRequest, _quotas.get_tenant_quota, _QUOTA),
+    Rpc(g.ListTenantQuotasRequest, _quotas.list_tenant_quotas),
+    Rpc(g.RemoveTenantQuotaRequest, _quotas.remove_tenant_quota, _QUOTA),
+)

@@ -1,0 +1,42 @@
+"""Declares the RPCs for the audit log."""
+
+from __future__ import annotations
+
+from difflib import get_close_matches
+
+from blixard.model import requests as r
+from blixard.model import validate as v
+from blixard.model.errors import invalid
+from blixard.model.rule import Rule
+from blixard.services.audit import search
+from blixard.services.audit.service import AuditService
+from blixard.services.base.rpc import Rpc
+from blixard.services.validation.fields import IMAGE_OWNER, SIZE
+
+
+def _one_of(known: frozenset[str]) -> Rule:
+    """Return a rule that accepts '' or a known value; a typo would silently match no events."""
+
+    def check(value: str, field: str) -> None:
+        if value and value not in known:
+            near = get_close_matches(value, known, n=1) or sorted(known)[:1]
+            raise invalid(field, f"{v.shown(value)} is never recorded: as {near[0]}, for example")
+
+    return Rule(check, {"enum": ["", *sorted(known)]})
+
+
+_audit = AuditService()
+
+RPCS = (
+    Rpc(
+        r.ListAuditEventsRequest,
+        _audit.list_audit_events,
+        {
+            **IMAGE_OWNER,
+            "method": _one_of(search.METHODS_KNOWN),
+            "result": _one_of(search.RESULTS),
+            "from_index": SIZE,
+        },
+    ),
+    Rpc(r.VerifyAuditRequest, _audit.verify_audit),
+)

@@ -1,0 +1,77 @@
+"""Declares the RPCs for backups, restores and backup schedules."""
+
+from __future__ import annotations
+
+from blixard.model import command as c
+from blixard.model import requests as r
+from blixard.model import validate as v
+from blixard.model.rule import optional
+from blixard.model.schedule import SCHEDULES_LEVEL
+from blixard.model.validate import NETWORKS, VM_NAME, line
+from blixard.model.vm_backup import BACKUP_ID, BACKUP_IDS, DROPPED_LABELS
+from blixard.services.backup import schedules, service
+from blixard.services.backup.restore import RestoreService
+from blixard.services.backup.restore_volume import VolumeRestoreService
+from blixard.services.base.pages import PAGED
+from blixard.services.base.rpc import Rpc, bound
+from blixard.services.validation import schedules as schedule_checks
+from blixard.services.validation.fields import NAME, NEW_POWER, NODE, OWNER
+
+STORE_NAME_MAX = 128
+_STORE = {"store": line(STORE_NAME_MAX)}
+_BACKUPS_OF = {"name": optional(VM_NAME), **_STORE, **NODE}
+
+
+RPCS = (
+    Rpc(r.BackupVmRequest, service.backup_vm, {**NAME, **_STORE}),
+    Rpc(r.ListVmBackupsRequest, service.list_vm_backups, {**_BACKUPS_OF, **OWNER, **PAGED}),
+    Rpc(
+        r.VerifyVmBackupsRequest, service.verify_vm_backups, {**_BACKUPS_OF, "backups": BACKUP_IDS}
+    ),
+    Rpc(
+        r.DeleteVmBackupsRequest, service.delete_vm_backups, {**_BACKUPS_OF, "backups": BACKUP_IDS}
+    ),
+    Rpc(r.ListVmBackupStoresRequest, service.list_vm_backup_stores, NODE),
+    Rpc(r.InitVmBackupStoreRequest, service.init_vm_backup_store, {**_STORE, **NODE}),
+    Rpc(
+        r.RestoreVmRequest,
+        bound(RestoreService, lambda s: s.restore_vm),
+        {
+            **_BACKUPS_OF,
+            **NAME,
+            **OWNER,
+            "backup": optional(BACKUP_ID),
+            "from_node": optional(VM_NAME),
+            "new_name": optional(VM_NAME),
+            "networks": NETWORKS,
+            "power": NEW_POWER,
+            "new_labels": v.SPEC["labels"],
+            "drop_labels": DROPPED_LABELS,
+        },
+    ),
+    Rpc(
+        r.RestoreVmDiskRequest,
+        bound(VolumeRestoreService, lambda s: s.restore_vm_disk),
+        {
+            **_BACKUPS_OF,
+            **NAME,
+            **OWNER,
+            "backup": optional(BACKUP_ID),
+            "disk": optional(VM_NAME),
+            "volume": VM_NAME,
+        },
+        level=c.INTEGRITY_LEVEL,
+    ),
+    Rpc(
+        r.SetBackupScheduleRequest,
+        schedules.set_backup_schedule,
+        {**OWNER, "spec": schedule_checks.SCHEDULE, "update_mask": schedule_checks.MASK},
+        level=SCHEDULES_LEVEL,
+    ),
+    Rpc(r.GetBackupScheduleRequest, schedules.get_backup_schedule, NAME),
+    Rpc(r.ListBackupSchedulesRequest, schedules.list_backup_schedules, {**OWNER, **PAGED}),
+    Rpc(
+        r.DeleteBackupScheduleRequest, schedules.delete_backup_schedule, NAME, level=SCHEDULES_LEVEL
+    ),
+    Rpc(r.PruneBackupScheduleRequest, schedules.prune_backup_schedule, {"name": VM_NAME, **NODE}),
+)

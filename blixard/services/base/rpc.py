@@ -1,0 +1,48 @@
+"""Defines `Rpc`, with which each subject declares its RPCs in its ``rpcs`` module."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import KW_ONLY, dataclass, field
+from typing import Any, Generic, TypeVar
+
+from blixard.model.base import Value
+from blixard.model.rule import Rule
+from blixard.services.base.context import Request
+
+RequestT = TypeVar("RequestT", bound=Value)
+ServiceT = TypeVar("ServiceT")
+Handler = Callable[[Request, RequestT], Any]
+
+
+@dataclass(frozen=True)
+class BoundHandler(Generic[RequestT]):
+    """A handler that belongs to a service object, of which each node has its own instance."""
+
+    service: type
+    select: Callable[[Any], Handler[RequestT]]
+
+
+def bound(
+    service: type[ServiceT], select: Callable[[ServiceT], Handler[RequestT]]
+) -> BoundHandler[RequestT]:
+    """Refer to a handler of a service that `blixard.services.registry.handlers` creates."""
+    return BoundHandler(service, select)
+
+
+@dataclass(frozen=True)
+class Rpc(Generic[RequestT]):
+    """The server side of the method in `blixard.schema.methods` that takes `request`.
+
+    - `fields`: the rule for each field, used for validation and for the OpenAPI document. A field
+      that accepts any value of its type needs no rule.
+    - `check`: validates the rules that span several fields, after the rules in `fields`.
+    - `level`: the feature level that every node must support before the call is forwarded.
+    """
+
+    request: type[RequestT]
+    handler: Handler[RequestT] | BoundHandler[RequestT]
+    fields: Mapping[str, Rule] = field(default_factory=dict)
+    _: KW_ONLY
+    check: Callable[[RequestT], object] | None = None
+    level: int = 0

@@ -1,0 +1,96 @@
+"""Declares the RPCs for cluster status, membership, certificates and cluster-wide rules."""
+
+from __future__ import annotations
+
+from blixard.model import command as c
+from blixard.model import requests as r
+from blixard.model.errors import invalid
+from blixard.model.placement import PlacementRules
+from blixard.model.rule import Rule, optional
+from blixard.model.validate import SHA256, TOKEN_ID, VM_NAME, line
+from blixard.services.base.rpc import Rpc, bound
+from blixard.services.cluster import certificates, enrolments, join, placement_rules, platform
+from blixard.services.cluster.members import MemberService
+from blixard.services.cluster.service import ClusterService
+from blixard.services.cluster.state_backup import backup_state
+from blixard.services.cluster.transports import get_transport_status
+from blixard.services.validation import join as join_checks
+from blixard.services.validation import placement as placement_checks
+from blixard.services.validation.fields import DAY, NAME, SECRET, required, seconds
+
+ENROLMENT_SECONDS_MAX = 30 * DAY
+ENROLMENT_USES_MAX = 1000
+
+
+def _uses(value: int, field: str) -> None:
+    if value > ENROLMENT_USES_MAX:
+        raise invalid(field, f"{value} is out of range: 1 to {ENROLMENT_USES_MAX}")
+
+
+_MEMBER_OR_ASKED = {"name": optional(VM_NAME)}
+
+_members = MemberService()
+
+RPCS = (
+    Rpc(r.GetPlatformRequest, platform.get_platform),
+    Rpc(r.RaisePlatformRequest, platform.raise_platform, level=c.PLATFORM_LEVEL),
+    Rpc(r.GetPlacementRulesRequest, placement_rules.get_placement_rules),
+    Rpc(
+        r.SetPlacementRulesRequest,
+        placement_rules.set_placement_rules,
+        {
+            "update_mask": required(
+                f"the rules to change, of {', '.join(PlacementRules.__struct_fields__)}",
+                placement_checks.PLACEMENT_MASK,
+                minItems=1,
+            ),
+            "rules": placement_checks.PLACEMENT_RULES,
+        },
+        check=placement_checks.placement_rules,
+    ),
+    Rpc(r.GetClusterStatusRequest, bound(ClusterService, lambda s: s.get_cluster_status)),
+    Rpc(r.HealthCheckRequest, bound(ClusterService, lambda s: s.health_check)),
+    Rpc(r.ListNodesRequest, bound(ClusterService, lambda s: s.list_nodes)),
+    Rpc(
+        r.JoinClusterRequest,
+        join.join_cluster,
+        {
+            "name": join_checks.NODE_NAME,
+            "address": join_checks.ADDRESS,
+            "certificate_request": join_checks.CERTIFICATE_REQUEST,
+            "version": line(join_checks.VERSION_MAX),
+            "shows": optional(SHA256),
+        },
+    ),
+    Rpc(r.RenewCertificateRequest, join.renew_certificate),
+    Rpc(
+        r.EnterClusterRequest,
+        join.enter_cluster,
+        {"addresses": join_checks.ADDRESSES, "enrolment_token": join_checks.ENROLMENT_TOKEN},
+    ),
+    Rpc(r.LeaveClusterRequest, join.leave_cluster),
+    Rpc(r.ListMembersRequest, _members.list_members),
+    Rpc(
+        r.SetMemberRoleRequest,
+        _members.set_member_role,
+        {**NAME, "role": required("voter, learner or agent")},
+    ),
+    Rpc(r.RemoveMemberRequest, _members.remove_member, NAME),
+    Rpc(r.TransferLeadershipRequest, _members.transfer_leadership, NAME),
+    Rpc(r.LocateMemberRequest, _members.locate_member, {**NAME, "address": join_checks.ADDRESS}),
+    Rpc(
+        r.CreateEnrolmentRequest,
+        enrolments.create_enrolment,
+        {
+            **SECRET,
+            "ttl_seconds": seconds(ENROLMENT_SECONDS_MAX),
+            "uses": Rule(_uses, {"maximum": ENROLMENT_USES_MAX}),
+        },
+    ),
+    Rpc(r.ListEnrolmentsRequest, enrolments.list_enrolments),
+    Rpc(r.RevokeEnrolmentRequest, enrolments.revoke_enrolment, {"id": TOKEN_ID}),
+    Rpc(r.BackupStateRequest, backup_state),
+    Rpc(r.GetMemberCertificateRequest, certificates.get_member_certificate, _MEMBER_OR_ASKED),
+    Rpc(r.RenewMemberCertificateRequest, certificates.renew_member_certificate, _MEMBER_OR_ASKED),
+    Rpc(r.GetTransportStatusRequest, get_transport_status, _MEMBER_OR_ASKED),
+)

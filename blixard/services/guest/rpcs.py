@@ -1,0 +1,44 @@
+"""Declares the RPCs for running commands and copying files through the guest agent."""
+
+from __future__ import annotations
+
+from blixard.model import requests as r
+from blixard.model.rule import optional
+from blixard.model.validate import SHA256
+from blixard.services.base.rpc import Rpc
+from blixard.services.guest import agent
+from blixard.services.validation import guest as guest_checks
+from blixard.services.validation.fields import NAME, SIZE, seconds
+
+RPCS = (
+    Rpc(
+        r.ExecInVmRequest,
+        agent.exec_in_vm,
+        {
+            **NAME,
+            "command": guest_checks.COMMAND,
+            "environment": guest_checks.ENVIRONMENT,
+            "stdin": guest_checks.STDIN,
+            "timeout_seconds": seconds(guest_checks.EXEC_SECONDS_MAX),
+        },
+        check=guest_checks.arguments,
+    ),
+    Rpc(
+        r.CopyToVmRequest,
+        agent.copy_to_vm,
+        {
+            **NAME,
+            **guest_checks.PLACE,
+            "mode": guest_checks.MODE,
+            "size_bytes": SIZE,
+            "sha256": optional(SHA256),
+        },
+        check=guest_checks.one_place,
+    ),
+    Rpc(
+        r.CopyFromVmRequest,
+        agent.copy_from_vm,
+        {**NAME, **guest_checks.PLACE},
+        check=guest_checks.one_place,
+    ),
+)

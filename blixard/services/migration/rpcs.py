@@ -1,0 +1,98 @@
+"""Declares the RPCs for migration, cordon, drain and rebalancing."""
+
+from __future__ import annotations
+
+from blixard.model import command as c
+from blixard.model import requests as r
+from blixard.model.errors import invalid
+from blixard.model.rule import Rule, optional
+from blixard.model.validate import VM_NAME, line
+from blixard.scheduler.drain.batch import AT_ONCE_MAX
+from blixard.services.base.pages import PAGED
+from blixard.services.base.rpc import Rpc
+from blixard.services.migration import drain, estimate, operations
+from blixard.services.validation.fields import (
+    NAME,
+    NODE,
+    OPERATION_ID_MAX,
+    OWNER,
+    SIZE,
+    WAIT_SECONDS_MAX,
+    required,
+    seconds,
+)
+
+REASON_MAX = 256
+
+
+def _at_once(value: int, field: str) -> None:
+    if not 0 <= value <= AT_ONCE_MAX:
+        raise invalid(field, f"{value} is out of range: 0 to {AT_ONCE_MAX}")
+
+
+_OPERATION = {"id": required("the operation's id, as its list has it", line(OPERATION_ID_MAX))}
+_PLAN = {
+    "at_once": Rule(_at_once, {"minimum": 0, "maximum": AT_ONCE_MAX}),
+    "deadline_seconds": seconds(WAIT_SECONDS_MAX),
+}
+
+
+def _check_migrate(request: r.MigrateVmRequest) -> None:
+    if request.live_migration and request.offline:
+        raise invalid("offline", "does not go together with live_migration")
+
+
+RPCS = (
+    Rpc(
+        r.CordonNodeRequest,
+        drain.cordon_node,
+        {**NAME, "reason": line(REASON_MAX)},
+        level=c.PLACEMENT_LEVEL,
+    ),
+    Rpc(r.UncordonNodeRequest, drain.uncordon_node, NAME, level=c.PLACEMENT_LEVEL),
+    Rpc(
+        r.DrainNodeRequest,
+        drain.drain_node,
+        {**NAME, **_PLAN, "reason": line(REASON_MAX)},
+        level=c.PLACEMENT_LEVEL,
+    ),
+    Rpc(r.ReturnVmsRequest, drain.return_vms, {**NAME, **_PLAN}, level=c.PLACEMENT_LEVEL),
+    Rpc(
+        r.BalanceClusterRequest,
+        drain.balance_cluster,
+        {**_PLAN, "moves": SIZE},
+        level=c.PLACEMENT_LEVEL,
+    ),
+    Rpc(
+        r.MigrateVmRequest,
+        operations.migrate_vm,
+        {"vm_name": VM_NAME, "target_node_id": optional(VM_NAME)},
+        check=_check_migrate,
+        level=c.MOVING_LEVEL,
+    ),
+    Rpc(
+        r.ListOperationsRequest,
+        operations.list_operations,
+        {**OWNER, **PAGED, **NODE, "vm_name": optional(VM_NAME)},
+    ),
+    Rpc(
+        r.GetOperationRequest,
+        operations.get_operation,
+        {**_OPERATION, "wait_seconds": seconds(WAIT_SECONDS_MAX)},
+    ),
+    Rpc(r.FollowOperationRequest, operations.follow_operation, _OPERATION),
+    Rpc(r.CancelOperationRequest, operations.cancel_operation, _OPERATION, level=c.MOVING_LEVEL),
+    Rpc(
+        r.ResolveOperationRequest,
+        operations.resolve_operation,
+        {
+            **_OPERATION,
+            "host_is_off": required(
+                "look whether the host is off, for then alone may the copy go on"
+            ),
+        },
+        level=c.MOVING_LEVEL,
+    ),
+    Rpc(r.AdmitMigrationRequest, operations.admit_migration, _OPERATION),
+    Rpc(r.MeasureVmRequest, estimate.measure_vm, NAME),
+)

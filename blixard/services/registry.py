@@ -1,0 +1,83 @@
+"""Collects the RPC declarations of all subjects, and looks up a call's handler and validation."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from blixard.model.base import Value
+from blixard.model.rule import check_fields
+from blixard.schema.methods import METHODS
+from blixard.services.access import rpcs as access
+from blixard.services.audit import rpcs as audit
+from blixard.services.backup import rpcs as backup
+from blixard.services.backup.restore import RestoreService
+from blixard.services.backup.restore_volume import VolumeRestoreService
+from blixard.services.base.call import Call
+from blixard.services.base.rpc import BoundHandler, Handler, Rpc
+from blixard.services.capacity_warnings import minding_room
+from blixard.services.cluster import rpcs as cluster
+from blixard.services.cluster.service import ClusterService
+from blixard.services.guest import rpcs as guest
+from blixard.services.images import rpcs as images
+from blixard.services.images.imports import ImageImports
+from blixard.services.images.orphan_sweep import Arrivals
+from blixard.services.images.service import ImageService
+from blixard.services.importing import rpcs as importing
+from blixard.services.migration import rpcs as migration
+from blixard.services.replication import rpcs as replication
+from blixard.services.tenant_warnings import minding_tenants
+from blixard.services.validation.version_gate import check_levels
+from blixard.services.vm import rpcs as vm
+from blixard.services.vm.service import VmService
+from blixard.state.cluster import ClusterState
+
+
+def index(rpcs: Iterable[Rpc[Any]]) -> Mapping[type, Rpc[Any]]:
+    """Index declarations by request type. :raises ValueError: unless each method has just one."""
+    rpcs = tuple(rpcs)
+    declared = Counter(rpc.request for rpc in rpcs)
+    expected = Counter(method.request for method in METHODS)
+    if mismatched := (declared - expected) + (expected - declared):
+        names = ", ".join(request.__name__ for request in mismatched)
+        raise ValueError(f"{names}: needs one row in schema/methods.py and one Rpc declaration")
+    return {rpc.request: rpc for rpc in rpcs}
+
+
+_SUBJECTS = (access, audit, backup, cluster, guest, images, importing, migration, replication, vm)
+RPCS = index(rpc for subject in _SUBJECTS for rpc in subject.RPCS)
+REQUESTS = {request: rpc.fields for request, rpc in RPCS.items() if rpc.fields}
+"""The field rules of each request type that has any."""
+
+
+def handlers(readiness: Callable[[], str], arrivals: Arrivals) -> Mapping[str, Handler[Any]]:
+    """Create one node's services, and return the handlers, indexed by method key."""
+    services = {
+        VmService: VmService(arrivals),
+        ImageService: ImageService(arrivals),
+        ImageImports: ImageImports(arrivals),
+        RestoreService: RestoreService(arrivals),
+        VolumeRestoreService: VolumeRestoreService(arrivals),
+        ClusterService: ClusterService(readiness),
+    }
+    found = {}
+    for method in METHODS:
+        handler = RPCS[method.request].handler
+        if isinstance(handler, BoundHandler):
+            handler = handler.select(services[handler.service])
+        found[method.key] = minding_room(method.key, minding_tenants(method.key, handler))
+    return found
+
+
+def check(request: Value) -> None:
+    """Validate a request's syntax, without the state. :raises BlixardError: INVALID_ARGUMENT."""
+    if (rpc := RPCS.get(type(request))) is not None:
+        check_fields(request, rpc.fields)
+        if rpc.check is not None:
+            rpc.check(request)
+
+
+def check_known(state: ClusterState, call: Call) -> None:
+    """Raise FAILED_PRECONDITION, with the field, if a call uses a feature that some nodes lack."""
+    check_levels(state, call.request, RPCS[call.method.request].level)

@@ -1,0 +1,33 @@
+"""Declares the RPCs for failover and for the disks that a failover leaves behind."""
+
+from __future__ import annotations
+
+from blixard.model import requests as r
+from blixard.model.rule import optional
+from blixard.model.validate import VM_NAME, line
+from blixard.model.vm_recovery import RECOVERY_LEVEL
+from blixard.services.base.pages import PAGED
+from blixard.services.base.rpc import Rpc
+from blixard.services.replication import failover, old_disks
+from blixard.services.validation.fields import NAME, NODE, OPERATION_ID_MAX, OWNER, required
+
+RPCS = (
+    Rpc(
+        r.RecoverVmRequest,
+        failover.recover_vm,
+        {**NAME, **NODE, "from_node": optional(VM_NAME)},
+        level=RECOVERY_LEVEL,
+    ),
+    Rpc(r.CheckVmDisksRequest, failover.check_vm_disks, NAME),
+    Rpc(
+        r.ListOldDisksRequest,
+        old_disks.list_old_disks,
+        {**OWNER, **PAGED, **NODE, "name": optional(VM_NAME)},
+    ),
+    Rpc(
+        r.DeleteOldDiskRequest,
+        old_disks.delete_old_disk,
+        {"id": required("its id, as the list has it", line(OPERATION_ID_MAX))},
+        level=RECOVERY_LEVEL,
+    ),
+)

@@ -1,0 +1,212 @@
+"""Declares the RPCs for VMs, their consoles, snapshots and volumes."""
+
+from __future__ import annotations
+
+from blixard.model import requests as r
+from blixard.model import validate as v
+from blixard.model.errors import invalid
+from blixard.model.rule import NO_RULE, Rule, if_given, optional
+from blixard.model.snapshot import DESCRIPTION_MAX
+from blixard.model.validate import NETWORKS, SPEC, VM_NAME, VOLUME_SIZE, line
+from blixard.model.vm import WaitCondition
+from blixard.model.vm_fields import BY_NAME
+from blixard.scheduler.vm.update import given_fields
+from blixard.services.base.pages import PAGED
+from blixard.services.base.rpc import Rpc, bound
+from blixard.services.validation import clone as clone_checks
+from blixard.services.validation.fields import (
+    DAY,
+    DOMAIN_MAX,
+    NAME,
+    NEW_POWER,
+    OWNER,
+    SIZE,
+    TENANT,
+    WAIT_SECONDS_MAX,
+    not_paused,
+    required,
+    seconds,
+)
+from blixard.services.vm.service import VmService
+from blixard.services.vm.snapshots import SnapshotService
+from blixard.services.vm.start_without_quorum import start_vm_alone
+from blixard.services.vm.volumes import VolumeService
+from blixard.services.vm.warnings import advised, advised_at_last
+
+STOP_SECONDS_MAX = DAY
+CONSOLE_TEXT_MAX = 1024
+_NEW_OWNER = {"new_tenant": optional(TENANT)}
+_SPEC = {
+    "spec": NO_RULE._replace(required=True),  # the mask determines which fields are validated
+    "update_mask": Rule(
+        v.mask, {"items": {"type": "string", "enum": sorted(set(BY_NAME) - {"name"})}}
+    ),
+}
+_NEW_VM = {**OWNER, **_SPEC, "power": NEW_POWER}
+_STOP = {**NAME, "timeout_seconds": seconds(STOP_SECONDS_MAX)}
+_SNAPSHOT = {**NAME, "snapshot": VM_NAME}
+_VOLUME = {"name": VM_NAME, "size_mib": VOLUME_SIZE}
+# Only the first message of a stream has a name.
+_FIRST_OF_STREAM = {"name": Rule(v.vm_name, optional(VM_NAME).keywords)}
+
+
+def _check_create_vm(request: r.CreateVmRequest) -> None:
+    v.vm_spec(request.spec, given_fields(request.spec, ()))
+    v.image_reference(request.spec.image)
+
+
+def _check_update_vm(request: r.UpdateVmRequest) -> None:
+    v.vm_spec(request.spec, given_fields(request.spec, request.update_mask))
+
+
+def _check_apply_vm(request: r.ApplyVmRequest) -> None:
+    v.vm_spec(request.spec, given_fields(request.spec, request.update_mask))
+    clone_checks.origin(request)
+
+
+def _check_wait_vm(request: r.WaitVmRequest) -> None:
+    console = WaitCondition.CONSOLE in request.conditions
+    if console != bool(request.console_text):
+        raise invalid("console_text", "belongs to the condition 'console': give both or neither")
+
+
+def _check_apply_volume(request: r.ApplyVolumeRequest) -> None:
+    if request.size_mib and request.absent:
+        raise invalid("size_mib", "does not go together with absent")
+
+
+_snapshots, _volumes = SnapshotService(), VolumeService()
+
+RPCS = (
+    Rpc(
+        r.CreateVmRequest,
+        bound(VmService, lambda s: advised(s.create_vm)),
+        {**OWNER, "spec": _SPEC["spec"], "power": NEW_POWER, "given": _SPEC["update_mask"]},
+        check=_check_create_vm,
+    ),
+    Rpc(
+        r.UpdateVmRequest,
+        bound(VmService, lambda s: advised(s.update_vm)),
+        {**_SPEC, **_NEW_OWNER},
+        check=_check_update_vm,
+    ),
+    Rpc(
+        r.ApplyVmRequest,
+        bound(VmService, lambda s: advised(s.apply_vm)),
+        {
+            **OWNER,
+            **_NEW_OWNER,
+            **_SPEC,
+            "stop_timeout_seconds": seconds(STOP_SECONDS_MAX),
+            "clone_of": optional(VM_NAME),
+            "from_snapshot": optional(VM_NAME),
+            "new_name": optional(VM_NAME),
+        },
+        check=_check_apply_vm,
+    ),
+    Rpc(r.StartVmRequest, bound(VmService, lambda s: s.start_vm), NAME),
+    Rpc(r.StopVmRequest, bound(VmService, lambda s: s.stop_vm), _STOP),
+    Rpc(r.DeleteVmRequest, bound(VmService, lambda s: s.delete_vm), NAME),
+    Rpc(r.ListVmsRequest, bound(VmService, lambda s: s.list_vms), {**OWNER, **PAGED}),
+    Rpc(r.GetVmStatusRequest, bound(VmService, lambda s: s.get_vm_status), NAME),
+    Rpc(
+        r.WaitVmRequest,
+        bound(VmService, lambda s: s.wait_vm),
+        {
+            **NAME,
+            "timeout_seconds": seconds(WAIT_SECONDS_MAX),
+            "conditions": required(
+                f"one or more of {', '.join(condition.value for condition in WaitCondition)}",
+                minItems=1,
+            ),
+            "console_text": line(CONSOLE_TEXT_MAX),
+        },
+        check=_check_wait_vm,
+    ),
+    Rpc(
+        r.ReadVmConsoleRequest,
+        bound(VmService, lambda s: s.read_vm_console),
+        {**NAME, "tail_bytes": SIZE, "from_byte": SIZE},
+    ),
+    Rpc(r.PauseVmRequest, bound(VmService, lambda s: s.pause_vm), NAME),
+    Rpc(r.ResumeVmRequest, bound(VmService, lambda s: s.resume_vm), NAME),
+    Rpc(r.RestartVmRequest, bound(VmService, lambda s: s.restart_vm), _STOP),
+    Rpc(r.ResetVmRequest, bound(VmService, lambda s: s.reset_vm), NAME),
+    Rpc(
+        r.ConsoleInput,
+        bound(VmService, lambda s: s.open_vm_console),
+        {**_FIRST_OF_STREAM, "from_byte": SIZE},
+    ),
+    Rpc(r.DisplayInput, bound(VmService, lambda s: s.open_vm_display), _FIRST_OF_STREAM),
+    Rpc(
+        r.CloneVmRequest,
+        bound(VmService, lambda s: advised(s.clone_vm)),
+        {**OWNER, **NAME, **_NEW_VM, "from_snapshot": optional(VM_NAME)},
+        check=clone_checks.clone_vm,
+    ),
+    Rpc(r.RenameVmRequest, bound(VmService, lambda s: s.rename_vm), {**NAME, "new_name": VM_NAME}),
+    Rpc(
+        r.ImportVmRequest,
+        bound(VmService, lambda s: advised(s.import_vm)),
+        {
+            **OWNER,
+            "name": optional(VM_NAME),
+            **{
+                name: if_given(SPEC[name])
+                for name in ("vcpus", "memory_mib", "disk_mib", "hostname")
+            },
+            "networks": NETWORKS,
+            "root_disk": line(255),
+            "power": NEW_POWER,
+        },
+    ),
+    Rpc(
+        r.AdoptVmRequest,
+        bound(VmService, lambda s: advised_at_last(s.adopt_vm)),
+        {
+            **OWNER,
+            "domain": required(
+                "the name of a domain of the node that is not ours", line(DOMAIN_MAX), minLength=1
+            ),
+            **_NEW_VM,
+            "networks": NETWORKS,
+        },
+        check=clone_checks.adopt_vm,
+    ),
+    Rpc(
+        r.CreateVmSnapshotRequest,
+        _snapshots.create_vm_snapshot,
+        {**_SNAPSHOT, "description": line(DESCRIPTION_MAX)},
+    ),
+    Rpc(r.DeleteVmSnapshotRequest, _snapshots.delete_vm_snapshot, _SNAPSHOT),
+    Rpc(
+        r.RevertVmSnapshotRequest,
+        _snapshots.revert_vm_snapshot,
+        {
+            **_SNAPSHOT,
+            "power": not_paused("running, stopped, or left out: as it was when it was taken"),
+        },
+    ),
+    Rpc(r.ListVmSnapshotsRequest, _snapshots.list_vm_snapshots, NAME),
+    Rpc(
+        r.WaitVmSnapshotRequest,
+        _snapshots.wait_vm_snapshot,
+        {**_SNAPSHOT, "timeout_seconds": seconds(WAIT_SECONDS_MAX)},
+    ),
+    Rpc(r.CreateVolumeRequest, _volumes.create_volume, {**OWNER, **_VOLUME}),
+    Rpc(r.ResizeVolumeRequest, _volumes.resize_volume, _VOLUME),
+    Rpc(r.DeleteVolumeRequest, _volumes.delete_volume, NAME),
+    Rpc(
+        r.ApplyVolumeRequest,
+        _volumes.apply_volume,
+        {**OWNER, "name": VM_NAME, "size_mib": optional(VOLUME_SIZE, 0)},
+        check=_check_apply_volume,
+    ),
+    Rpc(
+        r.GetVolumeRequest,
+        _volumes.get_volume,
+        {"name": VM_NAME, "wait_seconds": seconds(WAIT_SECONDS_MAX)},
+    ),
+    Rpc(r.ListVolumesRequest, _volumes.list_volumes, {**OWNER, **PAGED}),
+    Rpc(r.StartVmAloneRequest, start_vm_alone, NAME),
+)
