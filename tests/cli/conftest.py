@@ -1,4 +1,4 @@
-"""The command against a cluster in memory: in this process, or as a process of its own."""
+"""Runs the command against an in-process node, in this process or as a separate process."""
 
 from __future__ import annotations
 
@@ -13,9 +13,8 @@ import pytest
 from structlog.testing import capture_logs
 
 from blixard.cli.main import main
-from blixard.model.image import Image, ImageFormat
 from blixard.transport.http.server import HttpServer
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode, api_node
 
 REPOSITORY = Path(__file__).parents[2]
 
@@ -33,22 +32,14 @@ Spawn = Callable[..., Awaitable[asyncio.subprocess.Process]]
 
 
 @pytest.fixture
-async def cluster() -> MemoryCluster:
-    cluster = MemoryCluster()
-    cluster.images["tiny-debian", "1"] = Image(
-        name="tiny-debian",
-        version="1",
-        sha256="5e" * 32,
-        format=ImageFormat.QCOW2,
-        size_bytes=300 << 20,
-        virtual_size_bytes=2 << 30,
-        used_by=1,
-    )
-    return cluster
+async def cluster(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[ApiNode]:
+    async with api_node(tmp_path_factory.mktemp("node")) as node:
+        await node.add_image("tiny-debian")
+        yield node
 
 
 @pytest.fixture
-async def endpoint(cluster: MemoryCluster, tmp_path: Path) -> AsyncIterator[str]:
+async def endpoint(cluster: ApiNode, tmp_path: Path) -> AsyncIterator[str]:
     server = HttpServer(cluster)
     await server.listen_unix(tmp_path / "api.sock")
     yield f"unix://{tmp_path}/api.sock"

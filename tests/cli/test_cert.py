@@ -4,15 +4,37 @@ from __future__ import annotations
 
 import json
 
-from msgspec.structs import replace
-
-from blixard.model.cluster import MemberState
+from blixard.model import requests as r
+from blixard.model.cluster import Certificate, MemberState
+from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRole
+from blixard.services.base.call import Call
 from tests.cli.conftest import Run
-from tests.support.memory_cluster import MemoryCluster
+from tests.support import replies
+from tests.support.api_node import ApiNode
 
 
-async def test_a_certificate_to_the_letter(run: Run) -> None:
+def certificate(number: int, *, voter: bool = True) -> r.MemberCertificateReply:
+    name = f"demo{number}"
+    return r.MemberCertificateReply(
+        name=name,
+        id=number,
+        certificate=Certificate(
+            serial=f"{number}0",
+            sha256=f"{number}" * 64,
+            names=(name, f"blixard://c0ffee/{name}/{number}"),
+            not_before_ms=1_800_000_000_000,
+            not_after_ms=1_830_000_000_000,
+        ),
+        renews_at_ms=1_820_000_000_000 if voter else 0,
+        ca=Certificate(sha256="ab" * 32, not_after_ms=2_000_000_000_000),
+        has_ca_key=voter,
+        peer_id=f"{number}" * 64,
+    )
+
+
+async def test_a_certificate_to_the_letter(run: Run, cluster: ApiNode) -> None:
+    cluster.answer("GetMemberCertificate", certificate(1))
     assert (await run("cert", "show")).out == (
         " member        demo1\n"
         " number        1\n"
@@ -32,26 +54,38 @@ async def test_a_certificate_to_the_letter(run: Run) -> None:
     assert (as_json["name"], as_json["ca"]["sha256"]) == ("demo1", "ab" * 32)
 
 
-async def test_all_members_and_who_does_not_answer(run: Run, cluster: MemoryCluster) -> None:
-    cluster.membership.add("demo2")
-    learner = replace(cluster.membership.members["demo2"], role=MemberRole.LEARNER)
-    cluster.membership.members["demo2"] = learner
+async def test_all_members_and_who_does_not_answer(run: Run, cluster: ApiNode) -> None:
+    certificates = {"demo1": certificate(1), "demo2": certificate(2, voter=False)}
+
+    async def get_certificate(call: Call) -> r.MemberCertificateReply:
+        if call.request.name not in certificates:
+            raise BlixardError(Code.FAILED_PRECONDITION, f"cannot reach {call.request.name}:7002")
+        return certificates[call.request.name]
+
+    cluster.override("GetMemberCertificate", get_certificate)
+    learner = replies.member("demo2", role=MemberRole.LEARNER)
+    cluster.answer("ListMembers", replies.members(learner))
     ran = await run("cert", "show", "--all")
     assert ran.code == 0
     assert [line.split()[0] for line in ran.out.splitlines()] == ["NAME", "demo1", "demo2"]
     assert "never: the CA ends as well" in ran.out.splitlines()[2]
 
-    cluster.membership.add("demo3", MemberState.UNREACHABLE)
+    unreachable = replies.member("demo3", MemberState.UNREACHABLE)
+    cluster.answer("ListMembers", replies.members(learner, unreachable))
     ran = await run("cert", "show", "--all", "-o", "json")
     assert [one["name"] for one in json.loads(ran.out)] == ["demo1", "demo2"]
     assert (ran.code, ran.err) == (1, "demo3 did not answer: cannot reach demo3:7002\n")
     assert (await run("cert", "show", "demo1", "--all")).code == 2
 
 
-async def test_renewing(run: Run, cluster: MemoryCluster) -> None:
+async def test_renewing(run: Run, cluster: ApiNode) -> None:
+    cluster.answer("RenewMemberCertificate", certificate(1))
     ran = await run("cert", "renew")
     assert ran.out == "demo1 has a new certificate, valid until 2027-12-28 13:20:00 UTC\n"
     made = json.loads((await run("cert", "renew", "demo1", "-o", "json")).out)
-    assert (made["certificate"]["serial"], cluster.membership.renewed) == ("12", 2)
+    assert (made["certificate"]["serial"], cluster.names()) == (
+        "10",
+        ["RenewMemberCertificate"] * 2,
+    )
     unknown = await run("cert", "show", "demo9")
     assert (unknown.code, unknown.err.splitlines()[-1]) == (1, "hint: blixard cluster status")

@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 
 from blixard.cli.base.completion import ANSWER_SECONDS
+from blixard.model import requests as r
 from blixard.model.operation import Operation
 from blixard.model.operation import OperationState as S
-from blixard.model.vm import Vm, VmSnapshot, VmSpec
 from tests.cli.conftest import REPOSITORY
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
 
 SCRIPT = REPOSITORY / "packaging" / "completions" / "blixard.bash"
 HELPERS = Path("/usr/share/bash-completion/bash_completion")
@@ -25,9 +25,9 @@ Complete = Callable[..., Awaitable[list[str]]]
 
 
 @pytest.fixture(autouse=True)
-def vms(cluster: MemoryCluster) -> None:
+async def vms(cluster: ApiNode) -> None:
     for name in ("web1", "web2", "db1"):
-        cluster.vms[name] = Vm(spec=VmSpec(name=name))
+        await cluster.add_vm(name, running=False)
 
 
 @pytest.fixture
@@ -83,9 +83,12 @@ async def test_a_new_vm_is_not_offered_the_names_of_others(complete: Complete) -
     assert await complete("blixard", "vm", "create", "we") == []
 
 
-async def test_snapshots_of_the_vm_named_before(complete: Complete, cluster: MemoryCluster) -> None:
-    kept = (VmSnapshot(name="clean"), VmSnapshot(name="later"))
-    cluster.vms["web1"] = Vm(spec=VmSpec(name="web1"), snapshots=kept)
+async def test_snapshots_of_the_vm_named_before(complete: Complete, cluster: ApiNode) -> None:
+    for name in ("clean", "later"):
+        create = r.CreateVmSnapshotRequest(name="web1", snapshot=name)
+        await cluster.node.call("VmService/CreateVmSnapshot", create)
+        wait = r.WaitVmSnapshotRequest(name="web1", snapshot=name, timeout_seconds=60)
+        await cluster.node.call("VmService/WaitVmSnapshot", wait)
     words = ("blixard", "vm", "snapshot", "revert")
     assert await complete(*words, "we") == ["web1", "web2"]
     assert await complete(*words, "web1", "") == ["clean", "later"]
@@ -94,11 +97,13 @@ async def test_snapshots_of_the_vm_named_before(complete: Complete, cluster: Mem
     assert await complete("blixard", "vm", "snapshot", "create", "web1", "l") == []
 
 
-async def test_nodes_and_operations(complete: Complete, cluster: MemoryCluster) -> None:
-    for name, state in (("0000000a", S.COMPLETED), ("0000000b", S.TRANSFERRING)):
-        cluster.operations.found[name] = Operation(id=name, state=state)
-    assert await complete("blixard", "vm", "migrate", "web1", "--to", "d") == ["demo1", "demo2"]
+async def test_nodes_and_operations(complete: Complete, cluster: ApiNode) -> None:
+    await cluster.add_node(2)
+    running = Operation(id="0000000b", state=S.TRANSFERRING)
+    cluster.answer("ListOperations", r.ListOperationsReply(operations=(running,)))
+    assert await complete("blixard", "vm", "migrate", "web1", "--to", "n") == ["n1", "n2"]
     assert await complete("blixard", "operation", "cancel", "0") == ["0000000b"]
+    assert cluster.request("ListOperations").running
 
 
 async def test_images(complete: Complete) -> None:

@@ -11,10 +11,11 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from blixard.hypervisor.fake.console import Shell
+from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.vm import Vm, VmSpec
 from tests.cli.conftest import Run, Spawn
-from tests.support.memory_cluster import BOOT_LOG, MemoryCluster
+from tests.support.api_node import BOOT_LOG, STALL, ApiNode
 
 SECONDS = 60
 
@@ -46,8 +47,8 @@ class Terminal:
 
 
 @pytest.fixture
-async def terminal(cluster: MemoryCluster) -> AsyncIterator[Terminal]:
-    cluster.vms["web1"] = Vm(spec=VmSpec(name="web1"))
+async def terminal(cluster: ApiNode) -> AsyncIterator[Terminal]:
+    await cluster.add_vm("web1")
     terminal = Terminal()
     yield terminal
     terminal.close()
@@ -57,6 +58,10 @@ async def opened(spawn: Spawn, terminal: Terminal, *arguments: str) -> asyncio.s
     """The command, connected to the guest."""
     ends = dict.fromkeys(("stdin", "stdout", "stderr"), terminal.inner)
     process = await spawn("console", "web1", *arguments, **ends)
+    await terminal.until(b"Ctrl-] leaves")
+    while terminal.restored:  # keys that are typed before raw mode may be discarded
+        await asyncio.sleep(0.01)
+    terminal.type(b"\r")
     await terminal.until(b"$ ")
     return process
 
@@ -66,7 +71,7 @@ async def ended(process: asyncio.subprocess.Process) -> int:
 
 
 async def test_keys_go_to_the_guest_until_the_escape(
-    spawn: Spawn, terminal: Terminal, cluster: MemoryCluster
+    spawn: Spawn, terminal: Terminal, cluster: ApiNode
 ) -> None:
     process = await opened(spawn, terminal)
     assert b"Ctrl-] leaves" in terminal.seen
@@ -78,13 +83,15 @@ async def test_keys_go_to_the_guest_until_the_escape(
     assert await ended(process) == 0
     assert terminal.restored
     await asyncio.wait_for(cluster.cancelled.wait(), SECONDS)
-    assert cluster.typed in {b"echo $((6*7))\x03\x04\r", b"echo $((6*7))\x03\x04\rls"}
+    typed = b"\recho $((6*7))\x03\x04\r"
+    logs = {BOOT_LOG + Shell().type(keys) for keys in (typed, typed + b"ls")}
+    assert cluster.console_log("web1").read_bytes() in logs
     await terminal.until(b"Left the console of web1.")
 
 
-async def test_it_ends_with_the_guest(spawn: Spawn, terminal: Terminal) -> None:
+async def test_it_ends_with_the_guest(spawn: Spawn, terminal: Terminal, cluster: ApiNode) -> None:
     process = await opened(spawn, terminal)
-    terminal.type(b"poweroff\r")
+    await cluster.node.call("VmService/StopVm", r.StopVmRequest(name="web1"))
     assert await ended(process) == 0
     assert terminal.restored
     await terminal.until(b"web1 is off.")
@@ -94,7 +101,7 @@ async def test_it_ends_with_the_guest(spawn: Spawn, terminal: Terminal) -> None:
     ("number", "code"), [(signal.SIGTERM, 143), (signal.SIGHUP, 129), (signal.SIGINT, 130)]
 )
 async def test_a_signal_restores_the_terminal(
-    spawn: Spawn, terminal: Terminal, cluster: MemoryCluster, number: signal.Signals, code: int
+    spawn: Spawn, terminal: Terminal, cluster: ApiNode, number: signal.Signals, code: int
 ) -> None:
     process = await opened(spawn, terminal)
     process.send_signal(number)
@@ -104,7 +111,7 @@ async def test_a_signal_restores_the_terminal(
 
 
 async def test_an_error_restores_the_terminal(
-    spawn: Spawn, terminal: Terminal, cluster: MemoryCluster
+    spawn: Spawn, terminal: Terminal, cluster: ApiNode
 ) -> None:
     cluster.scripted = [BlixardError(Code.FAILED_PRECONDITION, "ann has the console of web1 open")]
     ends = dict.fromkeys(("stdin", "stdout", "stderr"), terminal.inner)
@@ -114,7 +121,7 @@ async def test_an_error_restores_the_terminal(
     await terminal.until(b"blixard: error: ann has the console of web1 open")
 
 
-async def test_force_is_asked_for(spawn: Spawn, terminal: Terminal, cluster: MemoryCluster) -> None:
+async def test_force_is_asked_for(spawn: Spawn, terminal: Terminal, cluster: ApiNode) -> None:
     process = await opened(spawn, terminal, "--force")
     terminal.type(b"\x1d")
     assert await ended(process) == 0
@@ -123,7 +130,7 @@ async def test_force_is_asked_for(spawn: Spawn, terminal: Terminal, cluster: Mem
 
 @pytest.mark.parametrize("option", ["--log", "--tail=999"])
 async def test_the_log_can_be_had_on_a_terminal(
-    spawn: Spawn, terminal: Terminal, cluster: MemoryCluster, option: str
+    spawn: Spawn, terminal: Terminal, cluster: ApiNode, option: str
 ) -> None:
     ends = dict.fromkeys(("stdin", "stdout", "stderr"), terminal.inner)
     process = await spawn("console", "web1", option, **ends)
@@ -139,14 +146,16 @@ async def test_without_a_terminal_nobody_can_force(run: Run) -> None:
 
 
 async def test_a_guest_that_moves_is_followed(
-    spawn: Spawn, terminal: Terminal, cluster: MemoryCluster
+    spawn: Spawn, terminal: Terminal, cluster: ApiNode
 ) -> None:
-    cluster.moves_to = "demo2"
-    process = await opened(spawn, terminal)
-    terminal.type(b"poweroff\r")
+    moved = r.ConsoleChunk(moved_to="demo2", next_byte=1)
+    cluster.answer("OpenVmConsole", r.ConsoleChunk(data=b"$ "), moved)
+    ends = dict.fromkeys(("stdin", "stdout", "stderr"), terminal.inner)
+    process = await spawn("console", "web1", **ends)
     assert await ended(process) == 0
     await terminal.until(b"[web1 moved to demo2]\r\n")
-    cluster.vms["web1"] = Vm(spec=VmSpec(name="web1"))
+    before, after = r.ConsoleChunk(data=BOOT_LOG), r.ConsoleChunk(data=b"it goes on\n")
+    cluster.answer("ReadVmConsole", before, moved, after, STALL)
     pipe = asyncio.subprocess.PIPE
     following = await spawn("vm", "console", "web1", "-f", stdout=pipe, stderr=pipe)
     assert following.stdout is not None

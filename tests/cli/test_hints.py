@@ -6,7 +6,7 @@ import pytest
 
 from blixard.model.errors import BlixardError, Code
 from tests.cli.conftest import Run
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
 
 CREATE = ("vm", "create", "web1", "--image", "tiny-debian:1", "--no-wait")
 FETCH = ("image", "import", "https://images.example/d.qcow2", "--name", "deb", "--version", "2")
@@ -23,7 +23,7 @@ FETCH = ("image", "import", "https://images.example/d.qcow2", "--name", "deb", "
     ],
 )
 async def test_what_says_enough_has_no_hint(
-    run: Run, cluster: MemoryCluster, arguments: tuple[str, ...], error: BlixardError
+    run: Run, cluster: ApiNode, arguments: tuple[str, ...], error: BlixardError
 ) -> None:
     cluster.scripted = [error] * 5  # some are tried again
     ran = await run(*arguments)
@@ -50,7 +50,7 @@ async def test_what_says_enough_has_no_hint(
     ],
 )
 async def test_the_cause_chooses_the_hint(
-    run: Run, cluster: MemoryCluster, error: BlixardError, hint: str
+    run: Run, cluster: ApiNode, error: BlixardError, hint: str
 ) -> None:
     cluster.scripted = [error] * 5
     assert (await run(*CREATE)).err.endswith(f"\nhint: {hint}\n")

@@ -6,17 +6,22 @@ import hashlib
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from tests.cli.conftest import Run, Spawn
-from tests.support.memory_cluster import MemoryCluster
+from tests.support import replies
+from tests.support.api_node import ApiNode
 
 NAMED = ("--name", "x", "--version", "1")
 URL = "https://vendor.example/a/x%201.raw?sig=1"
 A, B = "ab" * 32, "cd" * 32
 
 
-async def test_a_list_beside_the_command(run: Run, cluster: MemoryCluster, tmp_path: Path) -> None:
+@pytest.fixture(autouse=True)
+def no_download(cluster: ApiNode) -> None:
+    cluster.answer("FetchVmImage", *replies.IMPORT_PROGRESS)
+
+
+async def test_a_list_beside_the_command(run: Run, cluster: ApiNode, tmp_path: Path) -> None:
     sums = tmp_path / "SHA256SUMS"
     sums.write_text(f"{B}  other.raw\r\n{A.upper()} *x 1.raw\r\n", encoding="utf-16")
     assert (await run("image", "import", URL, *NAMED, "--checksum", str(sums))).code == 0
@@ -31,7 +36,7 @@ async def test_a_daemon_that_passes_over_a_sha512_is_found_out(run: Run) -> None
 
 
 async def test_a_login(
-    run: Run, cluster: MemoryCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    run: Run, cluster: ApiNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("BLIXARD_SOURCE_PASSWORD", raising=False)
     assert (
@@ -46,7 +51,7 @@ async def test_a_login(
     assert sent.headers == {"X-Key": "k:1", "Accept": "*/*"}
 
 
-async def test_standard_input(spawn: Spawn, cluster: MemoryCluster) -> None:
+async def test_standard_input(spawn: Spawn, cluster: ApiNode) -> None:
     content = bytes(range(256)) * 5000
     process = await spawn("image", "import", "-", *NAMED)
     _, errors = await process.communicate(content)
@@ -54,12 +59,9 @@ async def test_standard_input(spawn: Spawn, cluster: MemoryCluster) -> None:
     assert cluster.images["x", "1"].sha256 == hashlib.sha256(content).hexdigest()
 
 
-async def test_one_that_cannot_go_does_not_keep_the_others(
-    run: Run, cluster: MemoryCluster
-) -> None:
+async def test_one_that_cannot_go_does_not_keep_the_others(run: Run, cluster: ApiNode) -> None:
     for version in "23":
-        first = cluster.images["tiny-debian", "1"]
-        cluster.images["tiny-debian", version] = replace(first, version=version, used_by=0)
+        await cluster.add_image("tiny-debian", version)
     ran = await run("image", "delete", "tiny-debian:2", "none:1", "tiny-debian:3", "--yes")
     assert (ran.code != 0, ran.out) == (
         True,

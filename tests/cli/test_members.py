@@ -5,17 +5,22 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+from msgspec.structs import replace
+
+from blixard.model import requests as r
 from blixard.model.cluster import MemberClock, MemberState
 from blixard.model.member import MemberRole
 from blixard.security import enrolment
+from blixard.services.base.call import Call
 from blixard.state.nodes.state_backup import unpack
 from tests.cli.conftest import Run
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
+from tests.support.replies import member, members
 
 
-async def test_members_to_the_letter(run: Run, cluster: MemoryCluster) -> None:
-    cluster.membership.add("demo2")
-    cluster.membership.add("demo3", MemberState.UNREACHABLE, missing_entries=12)
+async def test_members_to_the_letter(run: Run, cluster: ApiNode) -> None:
+    behind = member("demo3", MemberState.UNREACHABLE, missing_entries=12)
+    cluster.answer("ListMembers", members(member("demo2"), behind))
     assert (await run("cluster", "status")).out == (
         " leader         demo1\n"
         " voters         3; none may fail now\n"
@@ -33,9 +38,9 @@ async def test_members_to_the_letter(run: Run, cluster: MemoryCluster) -> None:
     assert "demo1, demo2, demo3 (unreachable)\n" in status
 
 
-async def test_a_wrong_clock_is_shown_with_its_remedy(run: Run, cluster: MemoryCluster) -> None:
-    cluster.membership.add("demo2", clock=MemberClock(ahead_ms=-21_600_000, wrong=True))
-    cluster.membership.add("demo3", clock=MemberClock(ahead_ms=40))
+async def test_a_wrong_clock_is_shown_with_its_remedy(run: Run, cluster: ApiNode) -> None:
+    wrong = member("demo2", clock=MemberClock(ahead_ms=-21_600_000, wrong=True))
+    cluster.answer("ListMembers", members(wrong, member("demo3", clock=MemberClock(ahead_ms=40))))
     out = (await run("cluster", "status")).out
     assert " -6 h " in out
     assert " +0.0 s " in out
@@ -43,28 +48,33 @@ async def test_a_wrong_clock_is_shown_with_its_remedy(run: Run, cluster: MemoryC
     assert "demo2 (clock -6 h)" in (await run("status")).out
 
 
-async def test_of_two_clocks_nobody_says_which_is_wrong(run: Run, cluster: MemoryCluster) -> None:
-    cluster.membership.add("demo2", clock=MemberClock())
-    cluster.membership.add("demo3", clock=MemberClock(ahead_ms=3_600_000))
+async def test_of_two_clocks_nobody_says_which_is_wrong(run: Run, cluster: ApiNode) -> None:
+    ahead = member("demo3", clock=MemberClock(ahead_ms=3_600_000))
+    cluster.answer("ListMembers", members(member("demo2", clock=MemberClock()), ahead))
     out = (await run("cluster", "status")).out
     assert "the clock of demo3 is 60 min ahead of that of demo2, and no majority" in out
 
 
-async def test_a_cluster_without_a_leader_says_what_it_needs(
-    run: Run, cluster: MemoryCluster
-) -> None:
-    cluster.membership.add("demo2")
-    cluster.membership.leader = ""
+async def test_a_cluster_without_a_leader_says_what_it_needs(run: Run, cluster: ApiNode) -> None:
+    cluster.answer("ListMembers", members(member("demo2"), leader=""))
     out = (await run("cluster", "status")).out
     assert "nobody: nothing is decided until 2 of 2 voters reach each other" in out
-    cluster.membership.add("demo2", MemberState.UNREACHABLE)
+    cluster.answer("ListMembers", members(member("demo2", MemberState.UNREACHABLE), leader=""))
     out = (await run("cluster", "status")).out
     assert " leader         none that this member reaches: it is cut off, or all others are" in out
 
 
-async def test_a_node_is_told_where_others_are(run: Run, cluster: MemoryCluster) -> None:
-    cluster.membership.add("demo2")
-    cluster.membership.add("demo3", MemberState.UNREACHABLE)
+async def test_a_node_is_told_where_others_are(run: Run, cluster: ApiNode) -> None:
+    async def locate(call: Call) -> r.LocateMemberReply:
+        reachable = call.request.name == "demo2"
+        return r.LocateMemberReply(
+            error="" if reachable else f"cannot reach {call.request.address}"
+        )
+
+    cluster.override("LocateMember", locate)
+    cluster.answer(
+        "ListMembers", members(member("demo2"), member("demo3", MemberState.UNREACHABLE))
+    )
     told = await run("cluster", "locate", "demo2=fd00::2")
     assert (told.code, told.out) == (0, "demo2 answers at [fd00::2]:7002\n")
     told = await run("cluster", "locate", "demo2=192.0.2.2:9", "demo3=three")
@@ -75,62 +85,69 @@ async def test_a_node_is_told_where_others_are(run: Run, cluster: MemoryCluster)
     assert (await run("cluster", "locate", "demo2")).code == 2
 
 
-async def test_votes_and_leadership(run: Run, cluster: MemoryCluster) -> None:
-    cluster.membership.add("demo2")
-    ran = await run("cluster", "demote", "demo2")
-    assert ran.out.startswith("demo2 is to be a learner; blixard cluster status shows")
+async def test_votes_and_leadership(run: Run, cluster: ApiNode) -> None:
+    await cluster.add_node(2, MemberRole.VOTER)
+    # A node completes a demotion at once, so the state before completion is scripted.
+    demoted = member("n2", role=MemberRole.LEARNER)
+    cluster.answer("SetMemberRole", r.MemberReply(member=demoted))
+    cluster.answer("ListMembers", members(demoted))
+    ran = await run("cluster", "demote", "n2")
+    assert cluster.request("SetMemberRole").role is MemberRole.LEARNER
+    assert ran.out.startswith("n2 is to be a learner; blixard cluster status shows")
     assert "voter, to be learner" in (await run("cluster", "status")).out
-    assert (await run("cluster", "promote", "demo2")).out == "demo2 is to be a voter\n"
-    assert (await run("cluster", "transfer", "demo2")).out == "demo2 leads\n"
-    assert cluster.membership.leader == "demo2"
+    cluster.restore("SetMemberRole")
+    assert (await run("cluster", "promote", "n2")).out == "n2 is to be a voter\n"
+    assert (await run("cluster", "transfer", "n2")).out == "n2 leads\n"
+    assert cluster.node.log.leader == 2
+    cluster.node.log.lead(1)
     unknown = await run("cluster", "promote", "demo9")
     assert (unknown.code, unknown.err.splitlines()[-1]) == (1, "hint: blixard cluster status")
 
 
-async def test_a_member_with_vms_goes_only_with_them(run: Run, cluster: MemoryCluster) -> None:
-    cluster.membership.add("demo2")
-    assert (await run("cluster", "remove", "demo2")).code == 2, "nobody is there to say yes"
-    ran = await run("cluster", "remove", "demo2", "--yes")
+async def test_a_member_with_vms_goes_only_with_them(run: Run, cluster: ApiNode) -> None:
+    await cluster.add_node(2)
+    await cluster.node.apply("web1", image="tiny-debian:1", on_node="n2")
+    assert (await run("cluster", "remove", "n2")).code == 2, "nobody is there to say yes"
+    ran = await run("cluster", "remove", "n2", "--yes")
     assert (ran.code, "--data-lost gives them up for good" in ran.err) == (1, True)
-    assert "hint: blixard node drain demo2 --all moves VMs away" in ran.err
-    ran = await run("cluster", "remove", "demo2", "--yes", "--data-lost")
-    assert ran.out.startswith("demo2 is removed.")
-    assert set(cluster.membership.members) == {"demo1"}
+    assert "hint: blixard node drain n2 --all moves VMs away" in ran.err
+    ran = await run("cluster", "remove", "n2", "--yes", "--data-lost")
+    assert ran.out.startswith("n2 is removed.")
+    assert set(cluster.node.state.members) == {"n1"}
 
 
-async def test_enrolment_tokens(run: Run, cluster: MemoryCluster) -> None:
+async def test_enrolment_tokens(run: Run, cluster: ApiNode) -> None:
+    cluster.edit("GetClusterStatus", lambda reply: replace(reply, ca_sha256="ab" * 32))
     ran = await run("cluster", "token", "create")
     shown = enrolment.parse(ran.out.strip())
     assert shown.pins("ab" * 32), "it names the cluster's CA"
     assert shown.secret not in ran.err
     assert "it makes one host a voter" in ran.err
     ran = await run("cluster", "token", "create", "--uses", "3", "--ttl", "2d", "-o", "json")
-    assert json.loads(ran.out)["role"] == "learner"
-    asked = cluster.membership.requested[-1]
+    assert json.loads(ran.out)["role"] == "agent"
+    asked = cluster.request("CreateEnrolment")
     assert (asked.uses, asked.ttl_seconds, asked.role) == (3, 172_800, None)
     await run("cluster", "token", "create", "--role", "learner")
-    assert cluster.membership.requested[-1].role is MemberRole.LEARNER
+    assert cluster.request("CreateEnrolment").role is MemberRole.LEARNER
     assert (await run("cluster", "token", "revoke", shown.id, "--yes")).out == (
         f"{shown.id} is revoked\n"
     )
     listed = (await run("cluster", "token", "list", "--all")).out.splitlines()
     assert listed[1].split()[:4] == [shown.id, "voter", "revoked", "1"]
-    assert listed[2].split()[1:4] == ["learner", "active", "3"]
+    assert listed[2].split()[1:4] == ["agent", "active", "3"]
     good = (await run("cluster", "token", "list", "-q")).out.split()
     assert good == [line.split()[0] for line in listed[2:]]
 
 
-async def test_a_backup_is_whole_or_not_there(
-    run: Run, cluster: MemoryCluster, tmp_path: Path
-) -> None:
-    file = tmp_path / "state.backup"
+async def test_a_backup_is_whole_or_not_there(run: Run, cluster: ApiNode, tmp_path: Path) -> None:
+    file, cluster_id = tmp_path / "state.backup", cluster.node.state.cluster_id
     ran = await run("cluster", "backup", str(file))
     assert ran.out.startswith(f"the state is in {file} (")
-    assert (unpack(file.read_bytes()).cluster_id, file.stat().st_mode & 0o077) == ("c0ffee", 0)
+    assert (unpack(file.read_bytes()).cluster_id, file.stat().st_mode & 0o077) == (cluster_id, 0)
     again = await run("cluster", "backup", str(file))
     assert (again.code, "hint: --force replaces it" in again.err) == (1, True)
-    cluster.backup = cluster.backup[:-1]
+    cluster.edit("BackupState", lambda part: replace(part, data=part.data[:-1]))
     ran = await run("cluster", "backup", str(file), "--force")
     assert (ran.code, "did not arrive as it was sent" in ran.err) == (1, True)
-    assert unpack(file.read_bytes()).cluster_id == "c0ffee"
+    assert unpack(file.read_bytes()).cluster_id == cluster_id
     assert list(tmp_path.glob(".state*")) == []

@@ -9,12 +9,14 @@ import pytest
 from blixard.model.forward import Forward
 from blixard.model.vm import NicSpec
 from tests.cli.conftest import Run
-from tests.support.memory_cluster import MemoryCluster
+from tests.support import replies
+from tests.support.api_node import ApiNode
 
-CREATE = ("vm", "create", "web1", "--image", "tiny-debian:1", "--no-wait")
+CREATE = ("vm", "create", "web1", "--image", "tiny-debian:1", "--no-start", "--no-wait")
 
 
-async def test_networks_to_the_letter(run: Run) -> None:
+async def test_networks_to_the_letter(run: Run, cluster: ApiNode) -> None:
+    cluster.answer("ListNodes", replies.NODES)
     assert (await run("network", "list")).out == (
         " NAME  KIND                       NODES\n"
         " user  built in: out only         demo1, demo2\n"
@@ -27,7 +29,7 @@ async def test_networks_to_the_letter(run: Run) -> None:
     assert told[2] == {"name": "dmz", "kind": "bridge", "nodes": ["demo2"]}
 
 
-async def test_interfaces_reach_the_spec_in_order(run: Run, cluster: MemoryCluster) -> None:
+async def test_interfaces_reach_the_spec_in_order(run: Run, cluster: ApiNode) -> None:
     nat = "network=nat,address=192.168.147.10"
     nics = ("--nic", nat, "--nic", "mac=52:54:00:12:34:56,network=lan", "--nic", "")
     assert (await run(*CREATE, *nics)).code == 0
@@ -64,7 +66,7 @@ async def test_interfaces_reach_the_spec_in_order(run: Run, cluster: MemoryClust
     ],
 )
 async def test_what_is_no_interface_is_refused_before_any_call(
-    run: Run, cluster: MemoryCluster, options: tuple[str, ...], message: str
+    run: Run, cluster: ApiNode, options: tuple[str, ...], message: str
 ) -> None:
     ran = await run("vm", "update", "web1", *options)
     assert ran.code != 0
@@ -72,7 +74,7 @@ async def test_what_is_no_interface_is_refused_before_any_call(
     assert cluster.calls == []
 
 
-async def test_forwards_are_asked_for_and_shown(run: Run, cluster: MemoryCluster) -> None:
+async def test_forwards_are_asked_for_and_shown(run: Run, cluster: ApiNode) -> None:
     nat = "network=nat,forward=2222:22,forward=[::1]:8080:80/tcp"
     assert (await run(*CREATE, "--nic", nat)).code == 0
     assert cluster.calls[0].request.spec.nics[0].forwards == (

@@ -7,31 +7,80 @@ import json
 import os
 import pty
 import signal
+from functools import partial
+from typing import Any
 
-import pytest
+from msgspec.structs import replace
 
 from blixard.cli.views.records import cluster_details
+from blixard.model import requests as r
 from blixard.model.cluster import Node
-from blixard.model.operation import Unmovable
+from blixard.model.errors import BlixardError, Code
+from blixard.model.operation import (
+    Operation,
+    OperationKind,
+    OperationState,
+    OperationStep,
+    PlannedWay,
+    Progress,
+    StepState,
+    Unmovable,
+)
 from blixard.model.placement import NodeState
 from blixard.model.requests import GetClusterStatusReply, HealthCheckReply, Returning
-from blixard.model.vm import Vm, VmSpec
+from blixard.model.vm import DesiredState
+from blixard.services.base.call import Call
 from tests.cli.conftest import Run, Spawn
-from tests.support.memory_cluster import MemoryCluster
+from tests.support import replies
+from tests.support.api_node import STALL, ApiNode
 
 DRAIN = ("node", "drain", "demo1")
 
 
-@pytest.fixture(autouse=True)
-def vms(cluster: MemoryCluster) -> None:
-    for name in ("web1", "web2"):
-        cluster.vms[name] = Vm(spec=VmSpec(name=name), node="demo1", home="demo1")
+def step(name: str, target: str = "demo2") -> OperationStep:
+    return OperationStep(name=name, target=target, bytes=1 << 30)
 
 
-async def test_a_drain_tells_of_each_vm_and_then_of_itself(
-    run: Run, cluster: MemoryCluster
-) -> None:
-    cluster.nodes.warnings = ("VM db1 is off, and stays there",)
+def plan(kind: OperationKind, *steps: OperationStep, **fields: Any) -> Operation:
+    return Operation(
+        id="0000000a",
+        kind=kind,
+        progress=Progress(bytes_total=sum(step.bytes for step in steps)),
+        seconds_left=90,
+        created_at_ms=replies.CREATED_MS,
+        since_ms=replies.CREATED_MS,
+        steps=steps,
+        **fields,
+    )
+
+
+def updates(operation: Operation) -> list[r.OperationReply]:
+    """Return the FollowOperation stream of an operation whose steps succeed one at a time."""
+    history = [operation]
+    steps = list(operation.steps)
+    for index, pending in enumerate(operation.steps):
+        for state in () if pending.state is StepState.DONE else (StepState.RUNNING, StepState.DONE):
+            steps[index] = replace(pending, state=state)
+            history.append(
+                replace(operation, state=OperationState.TRANSFERRING, steps=tuple(steps))
+            )
+    since_ms = replies.CREATED_MS + 93_000
+    done = replace(history[-1], state=OperationState.COMPLETED, since_ms=since_ms)
+    history.append(replace(done, message="all is well"))
+    return [r.OperationReply(operation=update) for update in history]
+
+
+def script(cluster: ApiNode, method: str, operation: Operation, *warnings: str) -> None:
+    """Make a method start an operation that succeeds."""
+    cluster.answer(method, r.PlanReply(operation=operation, changed=True, warnings=warnings))
+    cluster.answer("FollowOperation", *updates(operation))
+
+
+DRAINING = plan(OperationKind.DRAIN_NODE, step("web1"), step("web2"), source="demo1")
+
+
+async def test_a_drain_tells_of_each_vm_and_then_of_itself(run: Run, cluster: ApiNode) -> None:
+    script(cluster, "DrainNode", DRAINING, "VM db1 is off, and stays there")
     ran = await run(*DRAIN, "--reason", "new kernel", "--deadline", "30m", "--at-once", "1")
     assert ran == (
         0,
@@ -46,8 +95,11 @@ async def test_a_drain_tells_of_each_vm_and_then_of_itself(
     )
 
 
-async def test_a_plan_says_what_would_become_of_each_vm(run: Run, cluster: MemoryCluster) -> None:
-    cluster.nodes.stuck = {"web2": "no other node has network lan"}
+async def test_a_plan_says_what_would_become_of_each_vm(run: Run, cluster: ApiNode) -> None:
+    reason = "no other node has network lan"
+    stays = OperationStep(name="web2", way=PlannedWay.LEAVE, reason=reason, state=StepState.DONE)
+    operation = plan(OperationKind.DRAIN_NODE, step("web1"), stays, source="demo1")
+    script(cluster, "DrainNode", replace(operation, id=""))
     ran = await run("node", "plan", "demo1")
     assert ran.out == (
         "drain of demo1: 1 VM would move, 1.0 GiB, about 90 s; 1 VM would not\n"
@@ -55,27 +107,34 @@ async def test_a_plan_says_what_would_become_of_each_vm(run: Run, cluster: Memor
         " web1  while it runs  demo2  1.0 GiB  -\n"
         " web2  stays          -      -        no other node has network lan\n"
     )
-    assert not cluster.operations.found
+    request = cluster.request("DrainNode")
+    assert (request.dry_run, request.unmovable) == (True, Unmovable.LEAVE)
+    message = f"node demo1 cannot be emptied: {reason}"
+    cluster.answer("DrainNode", BlixardError(Code.FAILED_PRECONDITION, message, field="unmovable"))
     ran = await run(*DRAIN, "--dry-run")
+    assert cluster.request("DrainNode").unmovable is Unmovable.REFUSE
     assert (ran.code, ran.out) == (1, "")
     assert ran.err == (
         "blixard: error: unmovable: node demo1 cannot be emptied: no other node has network lan\n"
         "hint: blixard node plan demo1 shows all of them; --unmovable shut_down or leave goes on "
         "without those\n"
     )
+    script(cluster, "DrainNode", operation)
     ran = await run(*DRAIN, "--unmovable", "leave", "-o", "json")
+    assert cluster.request("DrainNode").unmovable is Unmovable.LEAVE
     assert [step["state"] for step in json.loads(ran.out)["steps"]] == ["done", "done"]
 
 
-async def test_an_empty_node_is_cordoned(run: Run, cluster: MemoryCluster) -> None:
-    ran = await run("node", "drain", "demo2")
-    assert ran.out == "no guest is on demo2: it is cordoned\n"
+async def test_an_empty_node_is_cordoned(run: Run, cluster: ApiNode) -> None:
+    ran = await run("node", "drain", "n1")
+    assert ran.out == "no guest is on n1: it is cordoned\n"
 
 
 async def test_a_drain_goes_on_without_its_caller_and_is_taken_up_again(
-    spawn: Spawn, run: Run, cluster: MemoryCluster
+    spawn: Spawn, run: Run, cluster: ApiNode
 ) -> None:
-    cluster.operations.held = cluster._until_cancelled
+    script(cluster, "DrainNode", DRAINING)
+    cluster.answer("FollowOperation", *updates(DRAINING)[:2], STALL)
     process = await spawn(*DRAIN)
     await cluster.held.wait()
     process.send_signal(signal.SIGINT)
@@ -85,17 +144,19 @@ async def test_a_drain_goes_on_without_its_caller_and_is_taken_up_again(
         "drain of demo1 goes on: blixard operation follow 0000000a shows how far it is, blixard "
         "operation cancel 0000000a ends it, and has demo1 take VMs again\n"
     )
+    cluster.answer("DrainNode", r.PlanReply(operation=DRAINING, changed=False))
     assert "goes on: blixard operation follow 0000000a" in (await run(*DRAIN, "--detach")).out
-    cluster.operations.held = None
+    cluster.answer("FollowOperation", *updates(DRAINING))
     ran = await run(*DRAIN)
     assert ran.err == "that is under way already, as operation 0000000a\n"
     assert ran.out.endswith("drain of demo1 is done in 93.0 s: all is well\n")
 
 
 async def test_a_terminal_shows_a_bar_and_a_line_for_each_vm_on_its_way(
-    spawn: Spawn, cluster: MemoryCluster
+    spawn: Spawn, cluster: ApiNode
 ) -> None:
-    cluster.operations.held = cluster._until_cancelled
+    script(cluster, "DrainNode", DRAINING)
+    cluster.answer("FollowOperation", *updates(DRAINING)[:2], STALL)
     outer, inner = pty.openpty()
     process = await spawn(*DRAIN, stdin=inner, stderr=inner)
     os.close(inner)
@@ -111,28 +172,36 @@ async def test_a_terminal_shows_a_bar_and_a_line_for_each_vm_on_its_way(
     os.close(outer)
 
 
-async def test_vms_return(run: Run, cluster: MemoryCluster) -> None:
-    ran = await run("node", "return", "demo1", "--all")
-    assert ran.out == "no VM is to return to demo1\n"
+async def test_vms_return(run: Run, cluster: ApiNode) -> None:
+    ran = await run("node", "return", "n1", "--all")
+    assert ran.out == "no VM is to return to n1\n"
     assert cluster.calls[0].request.which is Returning.ALL
-    await run(*DRAIN)
-    cluster.vms["web1"] = Vm(spec=VmSpec(name="web1"), node="demo2", home="demo1")
+    script(
+        cluster, "ReturnVms", plan(OperationKind.RETURN_VMS, step("web1", "demo1"), target="demo1")
+    )
     ran = await run("node", "return", "demo1")
     assert ran.out == "web1 is on demo1\nreturn of VMs to demo1 is done in 93.0 s: all is well\n"
 
 
-async def test_nodes_are_cordoned_listed_and_shown(run: Run) -> None:
-    ran = await run("node", "cordon", "demo2", "--reason", "fan")
-    assert ran.out == "demo2 takes no new VMs, and starts none\n"
-    assert (await run("node", "list")).out == (
-        " NAME   STATE     VMS  MEMORY            VCPUS    DISK FREE       VERSION  WHY\n"
-        " demo1  active    0    3 GiB of 7.5 GiB  4 of 64  0 B of 1.0 GiB  -        -\n"
-        " demo2  cordoned  0    3 GiB of 7.5 GiB  4 of 64  0 B of 1.0 GiB  -        fan\n"
+async def test_nodes_are_cordoned_listed_and_shown(run: Run, cluster: ApiNode) -> None:
+    await cluster.add_node(2)
+    await cluster.node.apply(
+        "web1", image="tiny-debian:1", on_node="n2", state=DesiredState.STARTED
     )
-    ran = await run("node", "show", "demo2")
+    # The load depends on the host, and the version on the release.
+    fixed = partial(replace, load=replies.NODES.nodes[0].load, version="")
+    cluster.edit("ListNodes", lambda reply: replace(reply, nodes=tuple(map(fixed, reply.nodes))))
+    ran = await run("node", "cordon", "n2", "--reason", "fan")
+    assert ran.out == "n2 takes no new VMs, and starts none\n"
+    assert (await run("node", "list")).out == (
+        " NAME  STATE     VMS  MEMORY            VCPUS    DISK FREE       VERSION  WHY\n"
+        " n1    active    0    3 GiB of 7.5 GiB  4 of 64  0 B of 1.0 GiB  -        -\n"
+        " n2    cordoned  1    3 GiB of 7.5 GiB  4 of 64  0 B of 1.0 GiB  -        fan\n"
+    )
+    ran = await run("node", "show", "n2")
     assert " state         cordoned\n why           fan\n" in ran.out
-    assert (await run("node", "list", "-q")).out == "demo1\ndemo2\n"
-    assert (await run("node", "uncordon", "demo2")).out == "demo2 takes VMs\n"
+    assert (await run("node", "list", "-q")).out == "n1\nn2\n"
+    assert (await run("node", "uncordon", "n2")).out == "n2 takes VMs\n"
     ran = await run("node", "show", "demo3")
     assert (ran.code, ran.err.splitlines()[0]) == (
         1,
@@ -141,15 +210,24 @@ async def test_nodes_are_cordoned_listed_and_shown(run: Run) -> None:
 
 
 async def test_operations_with_several_vms_are_listed_shown_and_cancelled(
-    run: Run, cluster: MemoryCluster
+    run: Run, cluster: ApiNode
 ) -> None:
-    await run(*DRAIN, "--detach")
+    cluster.answer("ListOperations", r.ListOperationsReply(operations=(DRAINING,)))
+    cluster.answer("GetOperation", r.OperationReply(operation=DRAINING))
+    cluster.answer(
+        "CancelOperation", r.OperationReply(operation=replace(DRAINING, cancelling=True))
+    )
     assert (await run("operation", "list")).out == (
         " ID        VM          FROM   TO  STATE      COPIED          LEFT  BEGUN"
         "                    MESSAGE\n"
         " 0000000a  0 of 2 VMs  demo1  -   preparing  0 B of 2.0 GiB  90 s  "
         "2027-01-15 08:00:00 UTC  -\n"
     )
+
+    async def list_by_node(call: Call) -> r.ListOperationsReply:
+        return r.ListOperationsReply(operations=(DRAINING,) if call.request.node == "demo1" else ())
+
+    cluster.override("ListOperations", list_by_node)
     ran = await run("operation", "show", "demo1")
     assert " what                 drain of demo1\n" in ran.out
     assert " web1  while it runs  demo2  1.0 GiB  waiting  -\n" in ran.out
@@ -157,18 +235,22 @@ async def test_operations_with_several_vms_are_listed_shown_and_cancelled(
     assert ran.out == "drain of demo1 is to end\n"
 
 
-async def test_the_cluster_is_balanced_when_it_is_said_so(run: Run, cluster: MemoryCluster) -> None:
+async def test_the_cluster_is_balanced_when_it_is_said_so(run: Run, cluster: ApiNode) -> None:
     ran = await run("cluster", "balance")
     assert (ran.code, cluster.calls) == (2, [])
+    balancing = plan(OperationKind.BALANCE_CLUSTER, step("web1"))
+    script(cluster, "BalanceCluster", replace(balancing, id=""))
     ran = await run("cluster", "balance", "--dry-run", "--moves", "1")
+    assert cluster.request("BalanceCluster").dry_run
     assert ran.out == (
         "balancing: 1 VM would move, 1.0 GiB, about 90 s\n"
         " VM    HOW            TO     SIZE     WHY\n"
         " web1  while it runs  demo2  1.0 GiB  -\n"
     )
+    script(cluster, "BalanceCluster", balancing)
     ran = await run("cluster", "balance", "--apply")
     assert ran.out == "web1 is on demo2\nbalancing is done in 93.0 s: all is well\n"
-    cluster.vms.clear()
+    cluster.restore("BalanceCluster")
     ran = await run("cluster", "balance", "--apply")
     assert ran.out == "the load is even: no move would help enough\n"
 

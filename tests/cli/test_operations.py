@@ -7,29 +7,52 @@ import json
 import os
 import pty
 import signal
+from collections.abc import AsyncIterator
 
 import pytest
 from msgspec.structs import replace
 
 from blixard.cli.views.operations import picture
+from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.operation import OperationState
-from blixard.model.vm import Vm, VmSpec, VmState, VmStatus
+from blixard.model.operation import Operation, OperationState, Progress
+from blixard.services.base.call import Call
 from tests.cli.conftest import Run, Spawn
-from tests.support.memory_cluster import MemoryCluster
+from tests.support import replies
+from tests.support.api_node import STALL, ApiNode
 
 MOVE = ("vm", "migrate", "web1")
 MOVED = "web1 moved from demo1 to demo2 in 14.3 s; its guest stood still for 0.12 s\n"
+MIGRATIONS = {
+    "web1": replies.migration("web1", "0000000a"),
+    "web2": replies.migration("web2", "0000000b"),
+    "web3": replies.migration("web3", "0000000c"),
+}
+WEB1 = MIGRATIONS["web1"]
+UPDATES = replies.migration_updates(WEB1)
 
 
 @pytest.fixture(autouse=True)
-def vms(cluster: MemoryCluster) -> None:
-    on = VmStatus(state=VmState.RUNNING)
-    for name in ("web1", "web2", "web3"):
-        cluster.vms[name] = Vm(spec=VmSpec(name=name), node="demo1", status=on)
+def migrations_succeed(cluster: ApiNode) -> None:
+    async def migrate(call: Call) -> r.MigrateVmReply:
+        return r.MigrateVmReply(operation=MIGRATIONS[call.request.vm_name])
+
+    async def follow(call: Call) -> AsyncIterator[r.OperationReply]:
+        by_id = {operation.id: operation for operation in MIGRATIONS.values()}
+        for update in replies.migration_updates(by_id[call.request.id]):
+            yield update
+
+    cluster.override("MigrateVm", migrate)
+    cluster.override("FollowOperation", follow)
 
 
-async def test_a_move_is_watched_to_its_end(run: Run, cluster: MemoryCluster) -> None:
+@pytest.fixture
+async def vms(cluster: ApiNode) -> None:
+    for name in MIGRATIONS:
+        await cluster.add_vm(name, running=False)
+
+
+async def test_a_move_is_watched_to_its_end(run: Run, cluster: ApiNode) -> None:
     ran = await run(*MOVE, "--to", "demo2", "--live", "--force", "--limit", "1GiB")
     assert ran == (0, MOVED, "")
     assert cluster.names() == ["MigrateVm", "FollowOperation"]
@@ -41,18 +64,24 @@ async def test_a_move_is_watched_to_its_end(run: Run, cluster: MemoryCluster) ->
     )
 
 
-async def test_a_dry_run_says_how_much_and_how_long(run: Run, cluster: MemoryCluster) -> None:
+async def test_a_dry_run_says_how_much_and_how_long(run: Run, cluster: ApiNode) -> None:
+    progress = Progress(bytes_total=1200 << 20, bytes_per_second=90 << 20)
+    estimate = replace(
+        WEB1, id="", progress=progress, seconds_left=14, notes=("open connections end",)
+    )
+    cluster.answer("MigrateVm", r.MigrateVmReply(operation=estimate))
     ran = await run(*MOVE, "--dry-run")
     assert ran.out == (
         "web1 would move from demo1 to demo2, while it runs: 1.2 GiB, about 14 s\n"
         "  open connections end\n"
     )
-    assert not cluster.operations.found
+    assert cluster.request("MigrateVm").dry_run
     ran = await run(*MOVE, "--dry-run", "-o", "json")
     assert json.loads(ran.out)["seconds_left"] == 14
 
 
-async def test_several_go_side_by_side(run: Run, cluster: MemoryCluster) -> None:
+@pytest.mark.usefixtures("vms")
+async def test_several_go_side_by_side(run: Run, cluster: ApiNode) -> None:
     ran = await run("vm", "migrate", "web2", "web1", "--no-wait")
     assert (ran.code, len(ran.out.splitlines())) == (0, 2)
     assert ran.out.startswith("web2 is on its way from demo1 to demo2: blixard operation follow 00")
@@ -60,19 +89,19 @@ async def test_several_go_side_by_side(run: Run, cluster: MemoryCluster) -> None
     assert [one["state"] for one in several] == ["completed", "completed"]
 
 
-async def test_no_migration_starts_if_an_argument_is_no_vm(
-    run: Run, cluster: MemoryCluster
-) -> None:
+@pytest.mark.usefixtures("vms")
+async def test_no_migration_starts_if_an_argument_is_no_vm(run: Run, cluster: ApiNode) -> None:
     ran = await run("vm", "migrate", "web2", "wbe1", "web1", "--no-wait")
     assert (ran.code, ran.out) == (1, "")
     assert ran.err.endswith("there is no VM wbe1\nhint: did you mean web1? (blixard vm list)\n")
-    ran = await run("vm", "migrate", "web1", "demo1")
-    assert ran.code == 1 and "demo1 is a node: write --to demo1" in ran.err
-    assert not cluster.operations.found
+    ran = await run("vm", "migrate", "web1", "n1")
+    assert ran.code == 1 and "n1 is a node: write --to n1" in ran.err
+    assert "MigrateVm" not in cluster.names()
 
 
-async def test_a_move_that_fails_says_where_the_vm_is(run: Run, cluster: MemoryCluster) -> None:
-    cluster.operations.end = (OperationState.FAILED, "no room on demo2")
+async def test_a_move_that_fails_says_where_the_vm_is(run: Run, cluster: ApiNode) -> None:
+    failed = replies.ended(WEB1, OperationState.FAILED, "no room on demo2")
+    cluster.answer("FollowOperation", *UPDATES[:-1], r.OperationReply(operation=failed))
     assert await run(*MOVE) == (
         1,
         "",
@@ -94,16 +123,14 @@ async def test_a_move_that_fails_says_where_the_vm_is(run: Run, cluster: MemoryC
         ("the guests leave 5 MiB; force overrides that", "--force moves it all the same"),
     ],
 )
-async def test_refusals_say_what_next(
-    run: Run, cluster: MemoryCluster, refusal: str, hint: str
-) -> None:
+async def test_refusals_say_what_next(run: Run, cluster: ApiNode, refusal: str, hint: str) -> None:
     cluster.scripted = [BlixardError(Code.FAILED_PRECONDITION, refusal, field="name")]
     ran = await run(*MOVE)
     assert ran.err.splitlines()[1] == f"hint: {hint}"
 
 
-async def test_ctrl_c_ends_the_watching_alone(spawn: Spawn, cluster: MemoryCluster) -> None:
-    cluster.operations.held = cluster._until_cancelled
+async def test_ctrl_c_ends_the_watching_alone(spawn: Spawn, cluster: ApiNode) -> None:
+    cluster.answer("FollowOperation", *UPDATES[:2], STALL)
     process = await spawn(*MOVE)
     await cluster.held.wait()
     process.send_signal(signal.SIGINT)
@@ -116,8 +143,8 @@ async def test_ctrl_c_ends_the_watching_alone(spawn: Spawn, cluster: MemoryClust
     assert "CancelOperation" not in cluster.names()
 
 
-async def test_a_terminal_shows_a_bar(spawn: Spawn, cluster: MemoryCluster) -> None:
-    cluster.operations.held = cluster._until_cancelled
+async def test_a_terminal_shows_a_bar(spawn: Spawn, cluster: ApiNode) -> None:
+    cluster.answer("FollowOperation", *UPDATES[:2], STALL)
     outer, inner = pty.openpty()
     process = await spawn(*MOVE, stdin=inner, stderr=inner)
     os.close(inner)
@@ -132,25 +159,31 @@ async def test_a_terminal_shows_a_bar(spawn: Spawn, cluster: MemoryCluster) -> N
     os.close(outer)
 
 
-async def test_patience_ends(run: Run, cluster: MemoryCluster) -> None:
-    cluster.operations.held = cluster._until_cancelled
+async def test_patience_ends(run: Run, cluster: ApiNode) -> None:
+    cluster.answer("FollowOperation", *UPDATES[:2], STALL)
     ran = await run(*MOVE, "--timeout", "1s")
     assert ran.code == 1
     assert "after 1 s web1 is still on its way to demo2: blixard operation follow" in ran.err
 
 
-async def test_list_and_show_to_the_letter(run: Run) -> None:
-    await run(*MOVE)
-    await run("vm", "migrate", "web2", "--no-wait")
+async def test_list_and_show_to_the_letter(run: Run, cluster: ApiNode) -> None:
+    running, completed = MIGRATIONS["web2"], replies.ended(WEB1)
+    cluster.answer("ListOperations", r.ListOperationsReply(operations=(running, completed)))
+    cluster.answer("GetOperation", r.OperationReply(operation=completed))
     ran = await run("operation", "list")
     assert ran.out == (
         " ID        VM    FROM   TO     STATE      COPIED  LEFT  BEGUN                    MESSAGE\n"
         " 0000000b  web2  demo1  demo2  preparing  -       -     2027-01-15 08:00:00 UTC  -\n"
         " 0000000a  web1  demo1  demo2  completed  -       -     2027-01-15 08:00:00 UTC  -\n"
     )
+    cluster.answer("ListOperations", r.ListOperationsReply(operations=(running,)))
     assert (await run("operation", "list", "--running", "-q")).out == "0000000b\n"
+    assert cluster.request("ListOperations").running
+    cluster.answer("ListOperations", r.ListOperationsReply(operations=(completed,)))
     assert (await run("operation", "list", "--vm", "web1", "-q")).out == "0000000a\n"
+    assert cluster.request("ListOperations").vm_name == "web1"
     ran = await run("operation", "show", "web1")
+    assert cluster.request("GetOperation").id == "0000000a"
     assert ran.out == (
         " id                 0000000a\n"
         " vm                 web1\n"
@@ -166,8 +199,9 @@ async def test_list_and_show_to_the_letter(run: Run) -> None:
     )
 
 
-async def test_follow_tells_each_step(run: Run) -> None:
-    await run(*MOVE, "--no-wait")
+async def test_follow_tells_each_step(run: Run, cluster: ApiNode) -> None:
+    cluster.answer("ListOperations", r.ListOperationsReply(operations=(WEB1,)))
+    cluster.answer("GetOperation", UPDATES[0])
     ran = await run("operation", "follow", "web1")
     assert ran.out.splitlines() == [
         "web1 from demo1 to demo2: preparing",
@@ -178,20 +212,28 @@ async def test_follow_tells_each_step(run: Run) -> None:
     ]
 
 
-async def test_cancel_waits_until_all_is_as_before(run: Run, cluster: MemoryCluster) -> None:
-    await run(*MOVE, "--no-wait")
+def script_cancel(cluster: ApiNode, operation: Operation) -> None:
+    cancelling = replace(operation, cancelling=True)
+    cancelled = replies.ended(cancelling, OperationState.CANCELLED, "cancelled by order")
+    cluster.answer("CancelOperation", r.OperationReply(operation=cancelling))
+    cluster.answer("GetOperation", r.OperationReply(operation=cancelled))
+
+
+async def test_cancel_waits_until_all_is_as_before(run: Run, cluster: ApiNode) -> None:
+    script_cancel(cluster, WEB1)
     assert await run("operation", "cancel", "0000000a") == (0, "web1 stays on demo1\n", "")
+    cluster.scripted = [BlixardError(Code.FAILED_PRECONDITION, "it has ended", field="id")]
     ran = await run("operation", "cancel", "0000000a")
     assert (ran.code, ran.out) == (1, "")
+    cluster.restore("CancelOperation")
     ran = await run("operation", "cancel", "0000000f")
     assert ran.err == (
         "blixard: error: id: there is no operation 0000000f\nhint: blixard operation list\n"
     )
 
 
-async def test_resolve_asks_what_nobody_else_can_know(run: Run, cluster: MemoryCluster) -> None:
-    await run(*MOVE, "--no-wait")
-    cluster.calls.clear()
+async def test_resolve_asks_what_nobody_else_can_know(run: Run, cluster: ApiNode) -> None:
+    cluster.answer("ResolveOperation", UPDATES[-2])
     assert (await run("operation", "resolve", "0000000a", "--yes")).code == 2
     ran = await run("operation", "resolve", "0000000a", "--host-is-off")
     assert ran.code == 2
@@ -202,33 +244,26 @@ async def test_resolve_asks_what_nobody_else_can_know(run: Run, cluster: MemoryC
     assert cluster.calls[0].request.host_is_off
 
 
-async def test_the_picture_has_phase_bytes_rate_and_time(run: Run, cluster: MemoryCluster) -> None:
-    await run(*MOVE, "--no-wait")
-    steps = cluster.operations.follow
-    request = type("Request", (), {"id": "0000000a"})()
-    seen = [picture([reply.operation]) async for reply in steps(request)]
-    assert seen[1] == (
+def test_the_picture_has_phase_bytes_rate_and_time() -> None:
+    assert picture([UPDATES[1].operation]) == (
         "web1 → demo2  ██████░░░░░░░░░░░░░░░░░░  25 %  "
         "copies disks, 300.0 MiB of 1.2 GiB, 90.0 MiB/s, 10 s left"
     )
 
 
-async def test_a_stream_that_breaks_is_taken_up_again(run: Run, cluster: MemoryCluster) -> None:
-    broke = asyncio.Event()
+async def test_a_stream_that_breaks_is_taken_up_again(run: Run, cluster: ApiNode) -> None:
+    async def follow(call: Call) -> AsyncIterator[r.OperationReply]:
+        for update in UPDATES[:2]:
+            yield update
+        cluster.answer("FollowOperation", *UPDATES[1:])
+        raise BlixardError(Code.UNAVAILABLE, "demo1 stops")
 
-    async def once() -> None:
-        if not broke.is_set():
-            broke.set()
-            raise BlixardError(Code.UNAVAILABLE, "demo1 stops")
-
-    cluster.operations.held = once
+    cluster.override("FollowOperation", follow)
     assert (await run(*MOVE)).out == MOVED
     assert cluster.names() == ["MigrateVm", "FollowOperation", "FollowOperation"]
 
 
-async def test_cancel_says_which_node_it_waits_for(run: Run, cluster: MemoryCluster) -> None:
-    await run(*MOVE, "--no-wait")
-    found = cluster.operations.found
-    found["0000000a"] = replace(found["0000000a"], waits_for="demo1", message="waits for demo1")
+async def test_cancel_says_which_node_it_waits_for(run: Run, cluster: ApiNode) -> None:
+    script_cancel(cluster, replace(WEB1, waits_for="demo1", message="waits for demo1"))
     ran = await run("operation", "cancel", "0000000a")
     assert "to be cancelled (waits for demo1)" in ran.err

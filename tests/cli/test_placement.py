@@ -11,7 +11,8 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.placement import PlacementRules, Strategy
 from tests.cli.conftest import Run
-from tests.support.memory_cluster import MemoryCluster
+from tests.support import replies
+from tests.support.api_node import ApiNode
 
 SHOWN = """\
  a new VM goes to   the node with the most memory free
@@ -26,12 +27,12 @@ SHOWN = """\
 """
 
 
-async def test_the_rules_are_shown_with_what_is_taken(run: Run, cluster: MemoryCluster) -> None:
+async def test_the_rules_are_shown_with_what_is_taken(run: Run, cluster: ApiNode) -> None:
+    cluster.answer("ListNodes", replies.NODES)
     assert await run("cluster", "placement") == (0, SHOWN, "")
     assert cluster.names() == ["GetPlacementRules", "ListNodes"]
-    cluster.placement = r.PlacementRulesReply(
-        rules=PlacementRules(enforced=False), warnings=("node demo1 is too full",)
-    )
+    rules, warnings = PlacementRules(enforced=False), ("node demo1 is too full",)
+    cluster.answer("GetPlacementRules", r.PlacementRulesReply(rules=rules, warnings=warnings))
     lenient = await run("cluster", "placement")
     assert " what does not fit  gets a warning, until a limit is set\n" in lenient.out
     assert "node demo1 is too full" in lenient.err
@@ -53,8 +54,9 @@ async def test_the_rules_are_shown_with_what_is_taken(run: Run, cluster: MemoryC
     ],
 )
 async def test_what_is_given_is_changed(
-    run: Run, cluster: MemoryCluster, options: tuple[str, ...], rules: dict[str, object]
+    run: Run, cluster: ApiNode, options: tuple[str, ...], rules: dict[str, object]
 ) -> None:
+    await run("cluster", "placement", *options)
     ran = await run("cluster", "placement", *options)
     assert (ran.code, "as they were" in ran.err) == (0, True), ran.err
     request = next(call.request for call in cluster.calls if call.method.name[0] == "S")
@@ -63,7 +65,7 @@ async def test_what_is_given_is_changed(
     )
 
 
-async def test_a_refusal_says_where_to_look(run: Run, cluster: MemoryCluster) -> None:
+async def test_a_refusal_says_where_to_look(run: Run, cluster: ApiNode) -> None:
     message = "node n1 gives its guests 7680 MiB: 7000 are taken, VM web1 needs 1122"
     cluster.scripted.append(BlixardError(Code.RESOURCE_EXHAUSTED, message, field="spec.memory_mib"))
     ran = await run("vm", "create", "web1", "--image", "tiny-debian:1")

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from blixard.model import requests as r
 from blixard.model.platform import GuestCpu, Platform, PlatformWish
 from tests.cli.conftest import Run
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
 
 OLD = Platform(
     number=1,
@@ -47,40 +47,39 @@ next: blixard cluster platform --raise
 """
 
 
-async def test_it_shows_what_there_is_and_what_could_be(run: Run, cluster: MemoryCluster) -> None:
-    cluster.platform = REPLY
+async def test_it_shows_what_there_is_and_what_could_be(run: Run, cluster: ApiNode) -> None:
+    cluster.answer("GetPlatform", REPLY)
     assert await run("cluster", "platform") == (0, SHOWN, "")
     assert cluster.names() == ["GetPlatform"]
     shown = await run("cluster", "platform", "-o", "json")
     assert json.loads(shown.out)["newest"]["machine"] == "pc-q35-10.0"
 
 
-async def test_before_the_first_vm_there_is_none(run: Run, cluster: MemoryCluster) -> None:
-    cluster.platform = r.PlatformReply(why_none="n2 did not say yet what it has")
+async def test_before_the_first_vm_there_is_none(run: Run, cluster: ApiNode) -> None:
+    cluster.answer("GetPlatform", r.PlatformReply(why_none="n2 did not say yet what it has"))
     shown = await run("cluster", "platform")
     assert " new VMs   the first one sets the platform\n" in shown.out
     assert " no other  n2 did not say yet what it has\n" in shown.out
 
 
-async def test_it_is_raised_or_only_said_what_that_would_do(
-    run: Run, cluster: MemoryCluster
-) -> None:
-    cluster.platform = replace(REPLY, changed=True)
+async def test_it_is_raised_or_only_said_what_that_would_do(run: Run, cluster: ApiNode) -> None:
+    cluster.answer("RaisePlatform", replace(REPLY, changed=True))
     dry = await run("cluster", "platform", "--raise", "--dry-run")
     assert " would be  platform 2: pc-q35-10.0" in dry.out
     assert cluster.calls[-1].request == r.RaisePlatformRequest(dry_run=True)
-    cluster.platform = replace(REPLY, changed=True, current=NEW, newest=None)
+    raised = replace(REPLY, changed=True, current=NEW, newest=None)
+    cluster.answer("RaisePlatform", raised)
     wet = await run("cluster", "platform", "--raise")
     assert wet.out.startswith(" new VMs  platform 2: pc-q35-10.0")
     assert cluster.calls[-1].request == r.RaisePlatformRequest()
-    cluster.platform = replace(cluster.platform, changed=False)
+    cluster.answer("RaisePlatform", replace(raised, changed=False))
     assert "as it was" in (await run("cluster", "platform", "--raise")).err
     alone = await run("cluster", "platform", "--dry-run")
     assert alone.code != 0
     assert "--raise" in alone.err
 
 
-async def test_a_vm_takes_up_another_one(run: Run, cluster: MemoryCluster) -> None:
+async def test_a_vm_takes_up_another_one(run: Run, cluster: ApiNode) -> None:
     created = await run("vm", "create", "web1", "--image", "tiny-debian:1")
     assert created.code == 0, created.err
     updated = await run("vm", "update", "web1", "--platform", "current")

@@ -12,29 +12,29 @@ from pathlib import Path
 
 import pytest
 
-from blixard.model.image import Image
-from blixard.model.vm import Vm, VmSpec
 from tests.cli.conftest import REPOSITORY, Spawn
-from tests.support.memory_cluster import BOOT_LOG, MemoryCluster
+from tests.support.api_node import BOOT_LOG, STALL, ApiNode
 
 
 @pytest.fixture(autouse=True)
-def vms(cluster: MemoryCluster) -> None:
-    cluster.vms["web1"] = Vm(spec=VmSpec(name="web1", vcpus=1, memory_mib=128))
+async def vms(cluster: ApiNode) -> None:
+    await cluster.add_vm("web1")
 
 
-async def test_the_console_is_passed_on_byte_for_byte(spawn: Spawn, cluster: MemoryCluster) -> None:
-    cluster.log = bytes(range(256)) * 1000
+async def test_the_console_is_passed_on_byte_for_byte(spawn: Spawn, cluster: ApiNode) -> None:
+    log = bytes(range(256)) * 1000
+    cluster.console_log("web1").write_bytes(log)
     process = await spawn("vm", "console", "web1")
     out, err = await process.communicate()
     assert (process.returncode, err) == (0, b"")
-    assert out == cluster.log
+    assert out == log
 
 
 async def test_ctrl_c_while_waiting_is_quiet_and_cancels_the_call(
-    spawn: Spawn, cluster: MemoryCluster
+    spawn: Spawn, cluster: ApiNode
 ) -> None:
-    process = await spawn("vm", "wait", "stuck")
+    cluster.answer("WaitVm", STALL)
+    process = await spawn("vm", "wait", "web1")
     await asyncio.wait_for(cluster.held.wait(), 60)
     process.send_signal(signal.SIGINT)
     out, err = await process.communicate()
@@ -42,7 +42,7 @@ async def test_ctrl_c_while_waiting_is_quiet_and_cancels_the_call(
     await asyncio.wait_for(cluster.cancelled.wait(), 60)
 
 
-async def test_ctrl_c_ends_a_console_that_follows(spawn: Spawn, cluster: MemoryCluster) -> None:
+async def test_ctrl_c_ends_a_console_that_follows(spawn: Spawn, cluster: ApiNode) -> None:
     process = await spawn("vm", "console", "web1", "--follow")
     assert process.stdout is not None
     assert await process.stdout.readexactly(len(BOOT_LOG)) == BOOT_LOG
@@ -53,9 +53,9 @@ async def test_ctrl_c_ends_a_console_that_follows(spawn: Spawn, cluster: MemoryC
 
 
 async def test_ctrl_c_ends_a_console_whose_reader_does_not_read(
-    spawn: Spawn, cluster: MemoryCluster
+    spawn: Spawn, cluster: ApiNode
 ) -> None:
-    cluster.log = b"x" * (4 << 20)
+    cluster.console_log("web1").write_bytes(b"x" * (4 << 20))
     read_end, write_end = os.pipe()
     process = await spawn("vm", "console", "web1", stdout=write_end)
     os.close(write_end)
@@ -66,17 +66,16 @@ async def test_ctrl_c_ends_a_console_whose_reader_does_not_read(
     os.close(read_end)
 
 
-async def test_the_console_goes_to_a_file(
-    spawn: Spawn, cluster: MemoryCluster, tmp_path: Path
-) -> None:
-    cluster.log = bytes(range(256)) * 1000
-    with (tmp_path / "log").open("wb") as log:
-        process = await spawn("vm", "console", "web1", stdout=log)
+async def test_the_console_goes_to_a_file(spawn: Spawn, cluster: ApiNode, tmp_path: Path) -> None:
+    log = bytes(range(256)) * 1000
+    cluster.console_log("web1").write_bytes(log)
+    with (tmp_path / "log").open("wb") as file:
+        process = await spawn("vm", "console", "web1", stdout=file)
     await process.communicate()
-    assert (tmp_path / "log").read_bytes() == cluster.log
+    assert (tmp_path / "log").read_bytes() == log
 
 
-async def test_user_data_that_cannot_be_read(spawn: Spawn, cluster: MemoryCluster) -> None:
+async def test_user_data_that_cannot_be_read(spawn: Spawn, cluster: ApiNode) -> None:
     options = ("--image", "tiny:1", "--user-data", "/none/such")
     process = await spawn("vm", "create", "web2", *options)
     _, err = await process.communicate()
@@ -124,13 +123,13 @@ async def test_a_socket_that_may_not_be_opened(spawn: Spawn, tmp_path: Path) -> 
     assert b"hint: join the group, then log in again: sudo usermod -aG blixard $USER\n" in err
 
 
-async def test_user_data_from_standard_input(spawn: Spawn, cluster: MemoryCluster) -> None:
-    cluster.images["tiny", "1"] = Image(name="tiny", version="1")
+async def test_user_data_from_standard_input(spawn: Spawn, cluster: ApiNode) -> None:
+    await cluster.add_image("tiny")
     options = ("--image", "tiny:1", "--user-data", "-")
     process = await spawn("vm", "create", "web2", *options)
     await process.communicate(b"#cloud-config\n")
     assert process.returncode == 0
-    assert cluster.vms["web2"].spec.user_data == "#cloud-config\n"
+    assert cluster.request("CreateVm").spec.user_data == "#cloud-config\n"
 
 
 def test_help_imports_no_wire_and_no_decoration() -> None:

@@ -2,16 +2,27 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from msgspec.structs import replace
 
+from blixard.model import requests as r
 from blixard.model.standby import Protect, Protection, Standby
 from tests.cli.conftest import Run
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
 
 CREATE = ("vm", "create", "web1", "--image", "tiny-debian:1")
 
 
-async def test_an_update_changes_what_it_names_alone(run: Run, cluster: MemoryCluster) -> None:
+def report(cluster: ApiNode, **status: Any) -> None:
+    """Make the node report these fields in the status of web1."""
+    vm = cluster.vms["web1"]
+    vm = replace(vm, status=replace(vm.status, **status))
+    cluster.answer("ListVms", r.ListVmsReply(vms=(vm,)))
+    cluster.answer("GetVmStatus", r.VmReply(vm=vm))
+
+
+async def test_an_update_changes_what_it_names_alone(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE, "--copy-every", "5m")
     assert cluster.vms["web1"].spec.protect == Protect(copies=1, every_seconds=300)
     await run("vm", "update", "web1", "--copies", "2")
@@ -25,23 +36,21 @@ async def test_an_update_changes_what_it_names_alone(run: Run, cluster: MemoryCl
     assert "protect.every_seconds: 172800 is out of range" in refused.err
 
 
-async def test_quiescing_is_set_separately(run: Run, cluster: MemoryCluster) -> None:
+async def test_quiescing_is_set_separately(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE, "--quiesce-replicas", "auto")
     assert "replicas: auto, backups: auto" in (await run("vm", "show", "web1")).out
     await run("vm", "update", "web1", "--quiesce-backups", "never")
     assert "replicas: auto, backups: never" in (await run("vm", "show", "web1")).out
 
 
-async def test_damage_is_shown(run: Run, cluster: MemoryCluster) -> None:
+async def test_damage_is_shown(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE, "--copies", "1")
     damaged = Standby(node="demo2", late=True, damaged=True)
-    vm = cluster.vms["web1"]
-    status = replace(
-        vm.status,
+    report(
+        cluster,
         protection=Protection(copies=(damaged,), late=True),
         disk_damage="volume data has a damaged header",
     )
-    cluster.vms["web1"] = replace(vm, status=status)
     listed, shown = (await run("vm", "list")).out, (await run("vm", "show", "web1")).out
     assert "(disk damaged)" in listed
     assert "damaged on demo2" in listed
@@ -49,8 +58,9 @@ async def test_damage_is_shown(run: Run, cluster: MemoryCluster) -> None:
     assert "demo2: damaged" in shown
 
 
-async def test_copies_are_shown_with_their_age(run: Run, cluster: MemoryCluster) -> None:
+async def test_copies_are_shown_with_their_age(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE, "--copies", "2", "--copy-every", "1m")
+    report(cluster, protection=None)
     assert "COPY" not in (await run("vm", "list")).out
     old = Standby(node="demo2", taken_at_ms=1, age_seconds=540, size_bytes=1 << 30, late=True)
     seen = Protection(
@@ -60,8 +70,7 @@ async def test_copies_are_shown_with_their_age(run: Run, cluster: MemoryCluster)
         late=True,
         message="demo3: its disk is full",
     )
-    vm = cluster.vms["web1"]
-    cluster.vms["web1"] = replace(vm, status=replace(vm.status, protection=seen))
+    report(cluster, protection=seen)
     assert "9 min on demo2 (late)" in (await run("vm", "list")).out
     shown = (await run("vm", "show", "web1")).out
     assert "2 copies, every 60 s" in shown

@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 from blixard.cli.base import failures
-from blixard.model.vm import Vm, VmSpec
 from tests.cli.conftest import Run
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
 from tests.support.ssh_home import Home, home, start_sshd
 
 __all__ = ["home", "start_sshd"]
 
 
-async def test_a_command_through_ssh(
-    home: Home, run: Run, endpoint: str, cluster: MemoryCluster
-) -> None:
-    cluster.vms["web1"] = Vm(spec=VmSpec(name="web1"))
+async def test_a_command_through_ssh(home: Home, run: Run, endpoint: str, cluster: ApiNode) -> None:
+    await cluster.add_vm("web1")
     far = "ssh://node1" + endpoint.removeprefix("unix://")
     ran = await run("--endpoint", far, "vm", "list", "--quiet")
     assert ran == (0, "web1\n", "")

@@ -13,9 +13,8 @@ from pathlib import Path
 import pytest
 
 from blixard.cli.base import progress
-from blixard.model.vm import Vm, VmSpec
 from tests.cli.conftest import Spawn
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
 
 
 @pytest.fixture
@@ -36,8 +35,8 @@ async def terminal(
 
 
 @pytest.mark.parametrize(("answer", "code"), [(b"y\n", 0), (b"n\n", 1), (b"\n", 1)])
-async def test_delete_asks(spawn: Spawn, cluster: MemoryCluster, answer: bytes, code: int) -> None:
-    cluster.vms["web1"] = Vm(spec=VmSpec(name="web1"))
+async def test_delete_asks(spawn: Spawn, cluster: ApiNode, answer: bytes, code: int) -> None:
+    await cluster.add_vm("web1", running=False)
     outer, inner = pty.openpty()
     process = await spawn("vm", "delete", "web1", stdin=inner, stderr=inner)
     os.close(inner)
@@ -114,8 +113,8 @@ async def _next_turns() -> None:
     await done
 
 
-async def test_ctrl_c_answers_a_question(spawn: Spawn, cluster: MemoryCluster) -> None:
-    cluster.vms["web1"] = Vm(spec=VmSpec(name="web1"))
+async def test_ctrl_c_answers_a_question(spawn: Spawn, cluster: ApiNode) -> None:
+    await cluster.add_vm("web1", running=False)
     outer, inner = pty.openpty()
     process = await spawn("vm", "delete", "web1", stdin=inner, stderr=inner)
     os.close(inner)

@@ -4,10 +4,42 @@ from __future__ import annotations
 
 import json
 
+from blixard.model import requests as r
+from blixard.model.transport import (
+    CircuitState,
+    ServiceGroup,
+    TransportKind,
+    TransportLink,
+    TransportMode,
+    TransportUse,
+)
 from tests.cli.conftest import Run
+from tests.support.api_node import ApiNode
+
+STATUS = r.TransportStatusReply(
+    name="demo1",
+    mode=TransportMode.DUAL,
+    prefer_iroh_for=(ServiceGroup.MIGRATION, ServiceGroup.VM_IMAGES),
+    fallback_to_grpc=True,
+    links=(
+        TransportLink(node="demo2", round_trip_us=812),
+        TransportLink(
+            node="demo2",
+            transport=TransportKind.IROH,
+            state=CircuitState.OPEN,
+            error="cannot reach demo2:7002",
+            retry_in_ms=3900,
+        ),
+    ),
+    uses=(
+        TransportUse(group=ServiceGroup.VM_IMAGES, calls=3, fallbacks=3, answer_us=2041),
+        TransportUse(transport=TransportKind.IROH, group=ServiceGroup.VM_IMAGES, calls=2, errors=1),
+    ),
+)
 
 
-async def test_the_status_to_the_letter(run: Run) -> None:
+async def test_the_status_to_the_letter(run: Run, cluster: ApiNode) -> None:
+    cluster.answer("GetTransportStatus", STATUS)
     assert (await run("transport", "status")).out == (
         " member            demo1\n"
         " mode              dual\n"
@@ -25,8 +57,10 @@ async def test_the_status_to_the_letter(run: Run) -> None:
     )
 
 
-async def test_the_status_as_json_and_of_nobody(run: Run) -> None:
+async def test_the_status_as_json_and_of_nobody(run: Run, cluster: ApiNode) -> None:
+    cluster.answer("GetTransportStatus", STATUS)
     found = json.loads((await run("transport", "status", "demo1", "-o", "json")).out)
     assert (found["mode"], found["links"][1]["state"]) == ("dual", "open")
+    cluster.restore("GetTransportStatus")
     unknown = await run("transport", "status", "demo9")
     assert (unknown.code, unknown.err.splitlines()[-1]) == (1, "hint: blixard cluster status")

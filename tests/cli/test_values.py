@@ -14,9 +14,9 @@ import pytest
 import yaml
 
 from blixard.cloud_init import first_boot, passwords
-from blixard.model.vm import DiskSpec, Vm, VmSpec
+from blixard.model.vm import DiskSpec
 from tests.cli.conftest import Run, Spawn
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
 from tests.support.public_keys import public_key
 
 CREATE = ("vm", "create", "web1", "--image", "tiny-debian:1", "--vcpus", "1", "--memory", "2Gi")
@@ -27,7 +27,7 @@ def give(monkeypatch: pytest.MonkeyPatch, data: bytes) -> None:
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(data)))
 
 
-async def test_typed_values_reach_the_spec(run: Run, cluster: MemoryCluster) -> None:
+async def test_typed_values_reach_the_spec(run: Run, cluster: ApiNode) -> None:
     options = ("--labels", "a=b, c=d", "--label", "e=f", "--autostart-delay", "1m 30s")
     more = ("--nic", "mac=52-54-00-AA-BB-CC", "--volume", "data, size=1 GiB, ro")
     assert (await run(*CREATE, *options, *more))[::2] == (0, "")
@@ -38,9 +38,7 @@ async def test_typed_values_reach_the_spec(run: Run, cluster: MemoryCluster) -> 
     assert spec.disks == (DiskSpec(volume="data", size_mib=1024, read_only=True),)
 
 
-async def test_a_label_with_a_comma_stays_one_and_is_warned_of(
-    run: Run, cluster: MemoryCluster
-) -> None:
+async def test_a_label_with_a_comma_stays_one_and_is_warned_of(run: Run, cluster: ApiNode) -> None:
     ran = await run(*CREATE, "--label", "a=b,c=d", "--label", "zones=a,b")
     assert cluster.vms["web1"].spec.labels == {"a": "b,c=d", "zones": "a,b"}
     assert ran.err == (
@@ -58,7 +56,7 @@ async def test_a_disk_in_place_of_a_text_is_refused_by_its_size(run: Run, tmp_pa
 
 
 async def test_keys_a_password_and_packages_become_user_data(
-    run: Run, cluster: MemoryCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    run: Run, cluster: ApiNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     keys = [public_key(number) for number in range(3)]
     (tmp_path / "keys.pub").write_text("\r\n".join(keys[:2]), encoding="utf-16")
@@ -66,7 +64,7 @@ async def test_keys_a_password_and_packages_become_user_data(
     give(monkeypatch, b"hush hush\r\n")
     options = ("--ssh-key=~/keys.pub", "--ssh-key", keys[2], "--password", "-")
     assert (await run(*CREATE, *options, "--packages", "nginx,curl", "--packages", "git")).code == 0
-    assert yaml.safe_load(cluster.vms["web1"].spec.user_data) == {
+    assert yaml.safe_load(cluster.request("CreateVm").spec.user_data) == {
         "ssh_authorized_keys": keys,
         "password": passwords.hashed("hush hush", "web1"),
         "chpasswd": {"expire": False},
@@ -75,11 +73,11 @@ async def test_keys_a_password_and_packages_become_user_data(
 
 
 async def test_user_data_goes_with_them(
-    run: Run, cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch
+    run: Run, cluster: ApiNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     give(monkeypatch, b"\xef\xbb\xbf#!/bin/sh\n")
     await run(*CREATE, "--user-data", "-", "--packages", "git")
-    assert cluster.vms["web1"].spec.user_data == first_boot.user_data(
+    assert cluster.request("CreateVm").spec.user_data == first_boot.user_data(
         "#!/bin/sh\n", [], "", ["git"]
     )
 
@@ -97,7 +95,7 @@ async def test_user_data_goes_with_them(
 )
 async def test_what_is_refused_makes_no_vm(
     run: Run,
-    cluster: MemoryCluster,
+    cluster: ApiNode,
     monkeypatch: pytest.MonkeyPatch,
     options: tuple[str, ...],
     said: str,
@@ -109,9 +107,7 @@ async def test_what_is_refused_makes_no_vm(
     assert "hush" not in ran.err
 
 
-async def test_a_terminal_is_asked_twice_and_shows_nothing(
-    spawn: Spawn, cluster: MemoryCluster
-) -> None:
+async def test_a_terminal_is_asked_twice_and_shows_nothing(spawn: Spawn, cluster: ApiNode) -> None:
     ours, theirs = pty.openpty()
     # Without a controlling terminal, the question goes to standard error.
     process = await spawn(*CREATE, "--password", "-", stdin=theirs, start_new_session=True)
@@ -124,15 +120,14 @@ async def test_a_terminal_is_asked_twice_and_shows_nothing(
     assert await asyncio.to_thread(os.read, ours, 100) == b"end"
     os.close(ours)
     os.close(theirs)
-    assert passwords.hashed("hush", "web1") in cluster.vms["web1"].spec.user_data
+    assert passwords.hashed("hush", "web1") in cluster.request("CreateVm").spec.user_data
 
 
 @pytest.mark.parametrize("encoding", ["ascii", "iso-8859-15"])
 async def test_a_terminal_that_lacks_characters(
-    run: Run, cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch, encoding: str
+    run: Run, cluster: ApiNode, monkeypatch: pytest.MonkeyPatch, encoding: str
 ) -> None:
-    spec = VmSpec(name="web1", vcpus=1, memory_mib=128, description=TEXT)
-    cluster.vms["web1"] = Vm(spec=spec)
+    await cluster.add_vm("web1", description=TEXT)
 
     async def shown(*options: str) -> bytes:
         written = io.BytesIO()

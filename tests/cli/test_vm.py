@@ -8,36 +8,35 @@ from pathlib import Path
 import pytest
 import yaml
 
+from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.vm import Power, VmSpec, VmState
+from blixard.model.vm import Power, Vm, VmSpec, VmState, VmStatus, WaitCondition
 from tests.cli.conftest import Run
-from tests.support.memory_cluster import BOOT_LOG, MemoryCluster
+from tests.support.api_node import BOOT_LOG, ApiNode
 
 CREATE = ("vm", "create", "web1", "--image", "tiny-debian:1", "--vcpus", "1", "--memory", "128MiB")
 
 
-async def test_create_waits_until_the_vm_runs(run: Run, cluster: MemoryCluster) -> None:
-    assert await run(*CREATE) == (0, "web1 is running on demo1\n", "")
+async def test_create_waits_until_the_vm_runs(run: Run, cluster: ApiNode) -> None:
+    assert await run(*CREATE) == (0, "web1 is running on n1\n", "")
     assert cluster.names() == ["CreateVm", "WaitVm"]
 
 
 async def test_list_to_the_letter(run: Run) -> None:
     await run(*CREATE)
     assert (await run("vm", "list")).out == (
-        " NAME  STATE    NODE   VCPUS  MEMORY   IMAGE          ADDRESS\n"
-        " web1  running  demo1  1      128 MiB  tiny-debian:1  10.0.2.15\n"
+        " NAME  STATE    NODE  VCPUS  MEMORY   IMAGE          ADDRESS\n"
+        " web1  running  n1    1      128 MiB  tiny-debian:1  10.0.2.15\n"
     )
     assert (await run("vm", "list", "-q")).out == "web1\n"
 
 
-async def test_every_option_reaches_the_spec(
-    run: Run, cluster: MemoryCluster, tmp_path: Path
-) -> None:
+async def test_every_option_reaches_the_spec(run: Run, cluster: ApiNode, tmp_path: Path) -> None:
     data = tmp_path / "user-data"
     data.write_text("#cloud-config\n")
     options = ("--disk", "20GiB", "--label", "role=web", "--label", "stage=prod")
     ran = await run(*CREATE, *options, "--user-data", str(data), "--hostname", "www", "--no-start")
-    assert ran.out == "web1 is stopped on demo1\n"
+    assert ran.out == "web1 is stopped on n1\n"
     request = cluster.calls[0].request
     assert request.spec == VmSpec(
         name="web1",
@@ -52,16 +51,16 @@ async def test_every_option_reaches_the_spec(
     assert request.power is Power.STOPPED
 
 
-async def test_no_wait_does_not_wait(run: Run, cluster: MemoryCluster) -> None:
-    assert (await run(*CREATE, "--no-wait")).out == "web1 is creating on demo1\n"
+async def test_no_wait_does_not_wait(run: Run, cluster: ApiNode) -> None:
+    assert (await run(*CREATE, "--no-wait")).out == "web1 is creating on n1\n"
     assert cluster.names() == ["CreateVm"]
 
 
-async def test_stop_start_and_delete(run: Run, cluster: MemoryCluster) -> None:
+async def test_stop_start_and_delete(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE)
-    assert (await run("vm", "stop", "web1", "--grace", "1m")).out == "web1 is stopped on demo1\n"
+    assert (await run("vm", "stop", "web1", "--grace", "1m")).out == "web1 is stopped on n1\n"
     assert cluster.calls[-2].request.timeout_seconds == 60
-    assert (await run("vm", "start", "web1")).out == "web1 is running on demo1\n"
+    assert (await run("vm", "start", "web1")).out == "web1 is running on n1\n"
     refused = await run("vm", "delete", "web1", "--yes")
     assert (refused.code, cluster.vms["web1"].status.state) == (1, VmState.RUNNING)
     assert refused.err.endswith("hint: blixard vm stop web1, or add --force\n")
@@ -69,13 +68,13 @@ async def test_stop_start_and_delete(run: Run, cluster: MemoryCluster) -> None:
     assert cluster.vms == {}
 
 
-async def test_pause_resume_restart_and_reset(run: Run, cluster: MemoryCluster) -> None:
+async def test_pause_resume_restart_and_reset(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE)
     del cluster.calls[:]
-    assert (await run("vm", "pause", "web1")).out == "web1 is paused on demo1\n"
-    assert (await run("vm", "resume", "web1")).out == "web1 is running on demo1\n"
-    assert (await run("vm", "restart", "web1", "--grace", "2m")).out == "web1 is running on demo1\n"
-    assert (await run("vm", "reset", "web1")).out == "web1 is running on demo1\n"
+    assert (await run("vm", "pause", "web1")).out == "web1 is paused on n1\n"
+    assert (await run("vm", "resume", "web1")).out == "web1 is running on n1\n"
+    assert (await run("vm", "restart", "web1", "--grace", "2m")).out == "web1 is running on n1\n"
+    assert (await run("vm", "reset", "web1")).out == "web1 is running on n1\n"
     assert cluster.names() == [
         *("PauseVm", "WaitVm", "ResumeVm", "WaitVm"),
         *("RestartVm", "WaitVm", "ResetVm", "WaitVm"),
@@ -84,11 +83,13 @@ async def test_pause_resume_restart_and_reset(run: Run, cluster: MemoryCluster) 
     assert (restart.timeout_seconds, restart.force) == (120, False)
     await run("vm", "restart", "web1", "--force", "--no-wait")
     assert cluster.calls[-1].request.force
+    await cluster.node.wait("web1", WaitCondition.RUNNING)
+    await run("vm", "pause", "web1", "--no-wait")
     ran = await run("vm", "wait", "web1", "--for", "paused")
-    assert ran.out == "web1 is paused on demo1\n"
+    assert ran.out == "web1 is paused on n1\n"
 
 
-async def test_delete_without_a_terminal_wants_yes(run: Run, cluster: MemoryCluster) -> None:
+async def test_delete_without_a_terminal_wants_yes(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE)
     ran = await run("vm", "delete", "web1")
     assert (ran.code, ran.out) == (2, "")
@@ -96,11 +97,12 @@ async def test_delete_without_a_terminal_wants_yes(run: Run, cluster: MemoryClus
     assert "DeleteVm" not in cluster.names()
 
 
-async def test_update_sends_what_was_given_and_no_more(run: Run, cluster: MemoryCluster) -> None:
+async def test_update_sends_what_was_given_and_no_more(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE, "--label", "a=b")
     ran = await run("vm", "update", "web1", "--memory", "1G", "--description", "")
     assert ran.out == "web1 is changed; restart it to apply the change\n"
     assert set(cluster.calls[-1].request.update_mask) == {"memory_mib", "description"}
+    await run("vm", "restart", "web1")
     assert (await run("vm", "update", "web1", "--no-labels")).out == "web1 is changed\n"
     assert cluster.vms["web1"].spec.labels == {}
     assert (await run("vm", "update", "web1", "--disk", "40GiB")).out == "web1 is changed\n"
@@ -109,15 +111,15 @@ async def test_update_sends_what_was_given_and_no_more(run: Run, cluster: Memory
     assert (await run("vm", "update", "web1")).code == 2
 
 
-async def test_wait_takes_several_conditions(run: Run, cluster: MemoryCluster) -> None:
+async def test_wait_takes_several_conditions(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE, "--no-wait")
     ran = await run("vm", "wait", "web1", "--for", "running", "--for", "address", "--timeout", "9s")
-    assert ran.out == "web1 is running on demo1\n"
+    assert ran.out == "web1 is running on n1\n"
     request = cluster.calls[-1].request
     assert [condition.value for condition in request.conditions] == ["running", "address"]
     assert request.timeout_seconds == 9
-    ran = await run("vm", "wait", "web1", "--console-text", "login:")
-    assert ran.out == "web1 is running on demo1: login:\n"
+    ran = await run("vm", "wait", "web1", "--console-text", "booted")
+    assert ran.out == "web1 is running on n1: fake guest web1 booted\n"
 
 
 @pytest.mark.parametrize("words", [("vm", "console"), ("console",)])
@@ -141,13 +143,21 @@ async def test_json_and_yaml_in_front_and_behind(run: Run) -> None:
     assert started["spec"]["memory_mib"] == 128
 
 
-async def test_show_to_the_letter(run: Run) -> None:
-    await run(*CREATE, "--label", "b=2", "--label", "a=1")
+async def test_show_to_the_letter(run: Run, cluster: ApiNode) -> None:
+    vm = Vm(
+        uuid="6c1f6e0e-0000-4000-8000-000000000001",
+        spec=VmSpec(name="web1", vcpus=1, memory_mib=128, labels={"b": "2", "a": "1"}),
+        status=VmStatus(state=VmState.RUNNING, addresses=("10.0.2.15",)),
+        node="n1",
+        image="tiny-debian:1",
+        power=Power.RUNNING,
+    )
+    cluster.answer("GetVmStatus", r.VmReply(vm=vm))
     assert (await run("vm", "show", "web1")).out == (
         " name       web1\n"
         " state      running\n"
         " asked for  running\n"
-        " node       demo1\n"
+        " node       n1\n"
         " vcpus      1\n"
         " memory     128 MiB\n"
         " image      tiny-debian:1\n"
@@ -168,14 +178,14 @@ async def test_show_to_the_letter(run: Run) -> None:
     ],
 )
 async def test_what_is_not_there_is_looked_for_among_its_kind(
-    run: Run, cluster: MemoryCluster, field: str, hint: str
+    run: Run, cluster: ApiNode, field: str, hint: str
 ) -> None:
     await run(*CREATE)
     cluster.scripted.append(BlixardError(Code.NOT_FOUND, "it is not there", field=field))
     assert (await run("vm", "update", "web1", "--vcpus", "2")).err.endswith(f"\nhint: {hint}\n")
 
 
-async def test_a_taken_address_is_not_the_vms(run: Run, cluster: MemoryCluster) -> None:
+async def test_a_taken_address_is_not_the_vms(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE)
     taken = BlixardError(Code.ALREADY_EXISTS, "db1 has it", field="spec.nics[0].mac")
     cluster.scripted.append(taken)
@@ -204,13 +214,13 @@ async def test_a_taken_address_is_not_the_vms(run: Run, cluster: MemoryCluster) 
         (
             ("vm", "create", "web2", "--image", "tiny-debain:1"),
             1,
-            "blixard: error: spec.image: no image tiny-debain:1\n"
+            "blixard: error: spec.image: there is no image tiny-debain:1 (images: tiny-debian:1)\n"
             "hint: did you mean tiny-debian:1? (blixard image list)\n",
         ),
         (
             ("vm", "create", "web2", "--image", "tiny-debain"),
             1,
-            "blixard: error: spec.image: no image tiny-debain\n"
+            "blixard: error: spec.image: there is no image tiny-debain (images: tiny-debian:1)\n"
             "hint: did you mean tiny-debian? (blixard image list)\n",
         ),
         (
@@ -262,7 +272,7 @@ async def test_errors_say_what_to_do(
         (Code.INVALID_ARGUMENT, 1),
     ],
 )
-async def test_exit_codes(run: Run, cluster: MemoryCluster, code: Code, exit_code: int) -> None:
+async def test_exit_codes(run: Run, cluster: ApiNode, code: Code, exit_code: int) -> None:
     cluster.scripted = [BlixardError(code, "as scripted")] * 9
     ran = await run("vm", "stop", "web1")
     assert (ran.code, ran.out) == (exit_code, "")

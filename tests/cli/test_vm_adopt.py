@@ -6,14 +6,15 @@ from blixard.model import requests as r
 from blixard.model.foreign import ForeignDomain
 from blixard.model.vm import Power, VmSpec
 from tests.cli.conftest import Run
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
 
 
-async def test_candidates_to_the_letter(run: Run, cluster: MemoryCluster) -> None:
-    cluster.foreign = (
+async def test_candidates_to_the_letter(run: Run, cluster: ApiNode) -> None:
+    domains = (
         ForeignDomain(name="busy", vcpus=1, memory_mib=512, problem="it is on: shut it down first"),
         ForeignDomain(name="legacy", vcpus=2, memory_mib=2048, disk_path="/srv/legacy.qcow2"),
     )
+    cluster.answer("ListForeignDomains", r.ListForeignDomainsReply(domains=domains))
     assert (await run("vm", "adopt", "--list")).out == (
         " NAME    VCPUS  MEMORY   DISK               ADOPTION\n"
         " busy    1      512 MiB  -                  it is on: shut it down first\n"
@@ -22,9 +23,13 @@ async def test_candidates_to_the_letter(run: Run, cluster: MemoryCluster) -> Non
     assert (await run("vm", "adopt", "--list", "-q")).out == "busy\nlegacy\n"
 
 
-async def test_adopt_waits_until_it_is_made(run: Run, cluster: MemoryCluster) -> None:
+async def test_adopt_waits_until_it_is_made(run: Run, cluster: ApiNode) -> None:
+    disk = cluster.node.import_dir / "legacy.raw"
+    disk.write_bytes(b"legacy" * 1024)
+    legacy = ForeignDomain(name="legacy", vcpus=1, memory_mib=512, disk_path=str(disk))
+    cluster.node.backend.foreigners.append(legacy)
     ran = await run("vm", "adopt", "legacy", "--name", "web1", "--memory", "1GiB")
-    assert ran == (0, "web1 is stopped on demo1\n", "")
+    assert ran == (0, "web1 is stopped on n1\n", "")
     assert cluster.names() == ["AdoptVm", "WaitVm"]
     assert cluster.calls[0].request == r.AdoptVmRequest(
         domain="legacy",
@@ -34,15 +39,17 @@ async def test_adopt_waits_until_it_is_made(run: Run, cluster: MemoryCluster) ->
     )
 
 
-async def test_what_is_left_over_is_named_and_removed(run: Run, cluster: MemoryCluster) -> None:
-    cluster.foreign = (ForeignDomain(name="web1", vcpus=1, memory_mib=512, left_over=True),)
+async def test_what_is_left_over_is_named_and_removed(run: Run, cluster: ApiNode) -> None:
+    left_over = ForeignDomain(name="web1", vcpus=1, memory_mib=512, left_over=True)
+    cluster.answer("ListForeignDomains", r.ListForeignDomainsReply(domains=(left_over,)))
+    cluster.answer("DiscardForeignDomain", r.DiscardForeignDomainReply())
     assert (await run("vm", "adopt", "--list")).out.endswith("can be adopted; left over\n")
     assert (await run("vm", "discard", "web1")).code == 2, "nobody is there to say yes"
     assert (await run("vm", "discard", "web1", "--yes")).out == "web1 is removed\n"
     assert cluster.calls[-1].request == r.DiscardForeignDomainRequest(domain="web1")
 
 
-async def test_what_is_missing_is_asked_for(run: Run, cluster: MemoryCluster) -> None:
+async def test_what_is_missing_is_asked_for(run: Run, cluster: ApiNode) -> None:
     for arguments in ((), ("legacy",), ("--name", "x"), ("legacy", "--list")):
         assert (await run("vm", "adopt", *arguments)).code == 2
     assert cluster.names() == []

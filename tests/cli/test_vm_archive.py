@@ -6,18 +6,22 @@ import hashlib
 import json
 from pathlib import Path
 
+import pytest
+
 from blixard.model import requests as r
 from blixard.model.vm import Power
+from blixard.services.base.call import Call
 from tests.cli.conftest import Run
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
 
 CREATE = ("vm", "create", "web1", "--image", "tiny-debian:1")
 CONTENT = b"begin" + bytes(5000) + b"end"
 
 
-def archived(cluster: MemoryCluster, sha256: str = "") -> None:
+def archive_parts(sha256: str = "") -> list[r.VmArchivePart]:
     total = len(CONTENT)
-    cluster.archive = [
+    return [
+        r.VmArchivePart(prepared_bytes=1),
         r.VmArchivePart(data=b"begin", total_bytes=total),
         r.VmArchivePart(
             zeros=5000,
@@ -28,9 +32,24 @@ def archived(cluster: MemoryCluster, sha256: str = "") -> None:
     ]
 
 
-async def test_export_writes_a_file(run: Run, cluster: MemoryCluster, tmp_path: Path) -> None:
+@pytest.fixture
+def received(cluster: ApiNode) -> list[bytes]:
+    """The bodies of imports. Any body is accepted, and results in a VM."""
+    bodies = []
+
+    async def import_vm(call: Call) -> r.VmReply:
+        bodies.append(b"".join([data async for data in call.body]))
+        name = call.request.name or "archived"
+        await cluster.add_vm(name, running=call.request.power is Power.RUNNING)
+        return r.VmReply(vm=cluster.vms[name])
+
+    cluster.override("ImportVm", import_vm)
+    return bodies
+
+
+async def test_export_writes_a_file(run: Run, cluster: ApiNode, tmp_path: Path) -> None:
     await run(*CREATE)
-    archived(cluster)
+    cluster.answer("ExportVm", *archive_parts())
     file = tmp_path / "web1.tar"
     assert await run("vm", "export", "web1", str(file)) == (0, f"web1 is in {file} (4.9 KiB)\n", "")
     assert file.read_bytes() == CONTENT
@@ -41,35 +60,36 @@ async def test_export_writes_a_file(run: Run, cluster: MemoryCluster, tmp_path: 
 
 
 async def test_what_is_damaged_or_cut_on_the_way_is_not_kept(
-    run: Run, cluster: MemoryCluster, tmp_path: Path
+    run: Run, cluster: ApiNode, tmp_path: Path
 ) -> None:
     await run(*CREATE)
     there = tmp_path / "there"
     there.mkdir()
-    for damage in ("0" * 64, "cut"):
-        archived(cluster, damage)
-        if damage == "cut":
-            cluster.archive.pop()
+    for parts in (archive_parts("0" * 64), archive_parts()[:-1]):
+        cluster.answer("ExportVm", *parts)
         ran = await run("vm", "export", "web1", str(there / "x"))
         assert ran.code == 1 and "export it again" in ran.err
         assert list(there.iterdir()) == []
 
 
-async def test_import_sends_the_file(run: Run, cluster: MemoryCluster, tmp_path: Path) -> None:
+async def test_import_sends_the_file(
+    run: Run, received: list[bytes], cluster: ApiNode, tmp_path: Path
+) -> None:
     file = tmp_path / "web1.tar"
     file.write_bytes(CONTENT)
     ran = await run("vm", "import", str(file))
-    assert (ran.code, ran.out, ran.err) == (0, "archived is stopped on demo1\n", "")
-    assert cluster.received == CONTENT
+    assert (ran.code, ran.out, ran.err) == (0, "archived is stopped on n1\n", "")
+    assert received == [CONTENT]
     assert cluster.calls[0].request == r.ImportVmRequest(power=Power.STOPPED)
     options = ("--name", "web2", "--memory", "1GiB", "--hostname", "www", "--start")
-    assert (await run("vm", "import", str(file), *options)).out == "web2 is running on demo1\n"
+    assert (await run("vm", "import", str(file), *options)).out == "web2 is running on n1\n"
     assert cluster.calls[-2].request == r.ImportVmRequest(
         name="web2", memory_mib=1024, hostname="www", power=Power.RUNNING
     )
 
 
-async def test_import_names_the_root_disk(run: Run, cluster: MemoryCluster, tmp_path: Path) -> None:
+@pytest.mark.usefixtures("received")
+async def test_import_names_the_root_disk(run: Run, cluster: ApiNode, tmp_path: Path) -> None:
     for name in ("a", "b"):
         (tmp_path / name).write_bytes(CONTENT)
     conf = tmp_path / "7.conf"
@@ -80,9 +100,7 @@ async def test_import_names_the_root_disk(run: Run, cluster: MemoryCluster, tmp_
     assert ran.code == 1 and "give one of sata0, sata1" in ran.err
 
 
-async def test_what_cannot_be_sent_is_said_here(
-    run: Run, cluster: MemoryCluster, tmp_path: Path
-) -> None:
+async def test_what_cannot_be_sent_is_said_here(run: Run, cluster: ApiNode, tmp_path: Path) -> None:
     assert (await run("vm", "import", str(tmp_path / "none"))).code == 1
     file = tmp_path / "web1.tar"
     file.write_bytes(CONTENT)

@@ -13,18 +13,18 @@ import pytest
 import typer
 
 from blixard.cli.guest.vnc_proxy import TcpAddress, UnixAddress, local_address
-from blixard.model.vm import Graphics, Vm, VmSpec
+from blixard.model.vm import Graphics
 from tests.cli.conftest import Run, Spawn
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
 from tests.support.rfb import Viewer
 
 SECONDS = 60
 
 
 @pytest.fixture(autouse=True)
-def vm(cluster: MemoryCluster) -> None:
-    cluster.vms["web1"] = Vm(spec=VmSpec(name="web1", graphics=Graphics.VNC))
-    cluster.vms["blind"] = Vm(spec=VmSpec(name="blind"))
+async def vm(cluster: ApiNode) -> None:
+    await cluster.add_vm("web1", graphics=Graphics.VNC)
+    await cluster.add_vm("blind")
 
 
 async def listening(process: asyncio.subprocess.Process) -> str:
@@ -64,7 +64,7 @@ async def look(address: str) -> tuple[asyncio.StreamWriter, asyncio.StreamReader
 
 @pytest.mark.parametrize("listen", [(), ("--listen", "127.0.0.1:0"), ("--listen", "[::1]:0")])
 async def test_viewers_come_and_go_until_it_is_ended(
-    spawn: Spawn, cluster: MemoryCluster, listen: tuple[str, ...]
+    spawn: Spawn, cluster: ApiNode, listen: tuple[str, ...]
 ) -> None:
     process = await spawn("vm", "display", "web1", "--output", "json", *listen)
     address = await listening(process)

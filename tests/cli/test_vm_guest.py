@@ -5,18 +5,19 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 from pathlib import Path
 
 import pytest
 
-from blixard.model.vm import Vm, VmSpec, VmStatus
+from blixard.model.vm import WaitCondition
 from tests.cli.conftest import Run, Spawn
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
 
 
 @pytest.fixture(autouse=True)
-def web1(cluster: MemoryCluster) -> None:
-    cluster.vms["web1"] = Vm(spec=VmSpec(name="web1"))
+async def web1(cluster: ApiNode) -> None:
+    await cluster.add_vm("web1")
 
 
 async def communicate(
@@ -52,7 +53,7 @@ async def test_what_did_not_run_is_255(spawn: Spawn) -> None:
     assert b"did you mean web1?" in err
 
 
-async def test_options_reach_the_request(run: Run, cluster: MemoryCluster) -> None:
+async def test_options_reach_the_request(run: Run, cluster: ApiNode) -> None:
     words = ("vm", "exec", "-n", "--env", "A=1", "--timeout", "2m", "web1", "--", "echo", "-n")
     assert (await run(*words)).code == 0
     request = cluster.calls[0].request
@@ -95,7 +96,7 @@ async def test_a_file_goes_there_and_back(run: Run, tmp_path: Path) -> None:
     assert os.listdir(back) == ["a file"]
 
 
-async def test_a_mode_is_given_in_octal(run: Run, cluster: MemoryCluster, tmp_path: Path) -> None:
+async def test_a_mode_is_given_in_octal(run: Run, cluster: ApiNode, tmp_path: Path) -> None:
     source = tmp_path / "x"
     source.write_bytes(b"")
     assert (await run("vm", "cp", "--mode", "0750", str(source), "web1:/root/x")).code == 0
@@ -120,9 +121,9 @@ async def test_what_cannot_be_copied(run: Run, tmp_path: Path) -> None:
     assert (await run("vm", "cp", str(tmp_path / "none"), "web1:/root/x")).code == 1
 
 
-async def test_the_agent_is_shown(run: Run, cluster: MemoryCluster) -> None:
-    cluster.vms["web1"] = Vm(spec=VmSpec(name="web1"), status=VmStatus(agent_connected=True))
-    assert " guest agent  connected\n" in (await run("vm", "show", "web1")).out
+async def test_the_agent_is_shown(run: Run, cluster: ApiNode) -> None:
+    await cluster.node.wait("web1", WaitCondition.AGENT)
+    assert re.search(r"^ guest agent +connected$", (await run("vm", "show", "web1")).out, re.M)
 
 
 async def test_a_directory_goes_in_and_comes_out(run: Run, tmp_path: Path) -> None:

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import json
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
 
 from blixard.model.placement import PlacementSpec
 from blixard.model.vm import DesiredState
 from tests.cli.conftest import Run
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode, api_node
 
 CREATE = ("vm", "create", "web1", "--image", "tiny-debian:1")
 RULES = (
@@ -23,16 +27,24 @@ PLACEMENT = PlacementSpec(
 )
 
 
-async def test_rules_reach_the_spec_and_are_shown(run: Run, cluster: MemoryCluster) -> None:
-    await run(*CREATE, *RULES, "--node", "demo1")
+@pytest.fixture
+async def cluster(tmp_path: Path) -> AsyncIterator[ApiNode]:
+    """A node with the label that the rules require."""
+    async with api_node(tmp_path / "node", labels={"disk": "ssd"}) as node:
+        await node.add_image("tiny-debian")
+        yield node
+
+
+async def test_rules_reach_the_spec_and_are_shown(run: Run, cluster: ApiNode) -> None:
+    await run(*CREATE, *RULES, "--node", "n1")
     request = cluster.calls[0].request
-    assert (request.spec.placement, request.on_node) == (PLACEMENT, "demo1")
+    assert (request.spec.placement, request.on_node) == (PLACEMENT, "n1")
     shown = (await run("vm", "show", "web1")).out
-    for line in (" apart            web, db\n", " node labels      disk=ssd\n"):
+    for line in (" apart            db, web\n", " node labels      disk=ssd\n"):
         assert line in shown
 
 
-async def test_an_update_changes_what_it_names_alone(run: Run, cluster: MemoryCluster) -> None:
+async def test_an_update_changes_what_it_names_alone(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE, *RULES)
     changed = await run("vm", "update", "web1", "--apart", "other")
     assert changed.out == "web1 is changed\n"
@@ -43,23 +55,29 @@ async def test_an_update_changes_what_it_names_alone(run: Run, cluster: MemoryCl
     await run("vm", "update", "web1", "--anywhere")
     assert cluster.vms["web1"].spec.placement == PlacementSpec()
     assert (await run("vm", "update", "web1", "--anywhere", "--apart", "web")).code == 2
-    assert (await run("vm", "update", "web1", "--home", "demo2")).out == "web1 is changed\n"
-    assert cluster.vms["web1"].home == "demo2"
+    await cluster.add_node(2)
+    assert (await run("vm", "update", "web1", "--home", "n2")).out == "web1 is changed\n"
+    assert cluster.vms["web1"].home == "n2"
     assert (await run("vm", "update", "web1", "--home", "*")).out == "web1 is changed\n"
 
 
-async def test_a_dry_run_to_the_letter(run: Run, cluster: MemoryCluster) -> None:
+async def test_a_dry_run_to_the_letter(run: Run, cluster: ApiNode) -> None:
+    await cluster.add_node(2)
+    await run("node", "cordon", "n2")
+    rehearsal = await cluster.node.apply(image="tiny-debian:1", dry_run=True)
+    reason = rehearsal.nodes[1].reason
+    assert "cordoned" in reason
     ran = await run(*CREATE, "--dry-run", "--no-start")
     assert ran.out == (
-        "web1 would be created on demo1\n"
-        " NODE   VERDICT  REASON\n"
-        " demo1  chosen   7.5 GiB of memory free, 1 VM\n"
-        " demo2  refused  it is cordoned\n"
+        "web1 would be created on n1\n"
+        " NODE  VERDICT  REASON\n"
+        " n1    chosen   7.5 GiB of memory free, 0 VMs\n"
+        f" n2    refused  {reason}\n"
     )
     request = cluster.calls[-1].request
     assert (request.dry_run, request.state) == (True, DesiredState.STOPPED)
     said = json.loads((await run(*CREATE, "--dry-run", "-o", "json")).out)
-    assert said["nodes"][1] == {"node": "demo2", "verdict": "refused", "reason": "it is cordoned"}
+    assert said["nodes"][1] == {"node": "n2", "verdict": "refused", "reason": reason}
     await run(*CREATE)
     ran = await run(*CREATE, "--dry-run")
     assert (ran.code, "VM web1 exists already" in ran.err) == (1, True)

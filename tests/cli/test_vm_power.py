@@ -9,27 +9,27 @@ from typing import Any
 import pytest
 
 from blixard.cli.base.parallel import AT_ONCE
+from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.vm import Vm, VmSpec
 from tests.cli.conftest import Run
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
 
 
 @pytest.fixture(autouse=True)
-def vms(cluster: MemoryCluster) -> None:
+async def vms(cluster: ApiNode) -> None:
     for name in ("web1", "web2", "web3"):
-        cluster.vms[name] = Vm(spec=VmSpec(name=name), node="demo1")
+        await cluster.add_vm(name)
 
 
 @pytest.mark.parametrize(
     ("verb", "state"),
     [
-        ("start", "running on demo1"),
-        ("stop", "stopped on demo1"),
-        ("restart", "running on demo1"),
-        ("pause", "paused on demo1"),
-        ("resume", "running on demo1"),
-        ("reset", "running on demo1"),
+        ("start", "running on n1"),
+        ("stop", "stopped on n1"),
+        ("restart", "running on n1"),
+        ("pause", "paused on n1"),
+        ("resume", "running on n1"),
+        ("reset", "running on n1"),
         ("delete", "deleted"),
     ],
 )
@@ -49,15 +49,13 @@ async def test_json_has_a_list_where_several_are_named(run: Run) -> None:
 async def test_what_fails_does_not_keep_the_others(run: Run) -> None:
     assert await run("vm", "start", "wbe1", "web2", "other", "web3") == (
         1,
-        "web2 is running on demo1\nweb3 is running on demo1\n",
+        "web2 is running on n1\nweb3 is running on n1\n",
         "blixard: error: name: there is no VM wbe1\nhint: did you mean web1? (blixard vm list)\n"
         "blixard: error: name: there is no VM other\nhint: blixard vm list\n",
     )
 
 
-async def test_the_worst_exit_code_and_one_message_for_the_same(
-    run: Run, cluster: MemoryCluster
-) -> None:
+async def test_the_worst_exit_code_and_one_message_for_the_same(run: Run, cluster: ApiNode) -> None:
     cluster.scripted = [BlixardError(Code.PERMISSION_DENIED, "not for you")] * 2
     ran = await run("vm", "stop", "web1", "web2", "--no-wait")
     assert (ran.code, ran.out) == (4, "")
@@ -68,10 +66,10 @@ async def test_the_worst_exit_code_and_one_message_for_the_same(
 
 
 async def test_they_go_side_by_side_but_not_all_at_once(
-    run: Run, cluster: MemoryCluster, monkeypatch: pytest.MonkeyPatch
+    run: Run, cluster: ApiNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     names = [f"vm{number}" for number in range(2 * AT_ONCE)]
-    cluster.vms.update({name: Vm(spec=VmSpec(name=name)) for name in names})
+    await asyncio.gather(*(cluster.add_vm(name, running=False) for name in names))
     together, unary = asyncio.Barrier(AT_ONCE), cluster.unary
     under_way: list[int] = [0]
 
@@ -88,11 +86,12 @@ async def test_they_go_side_by_side_but_not_all_at_once(
     assert max(under_way) == AT_ONCE
 
 
-async def test_without_the_cluster_only_after_a_warning(run: Run, cluster: MemoryCluster) -> None:
+async def test_without_the_cluster_only_after_a_warning(run: Run, cluster: ApiNode) -> None:
     ran = await run("vm", "start", "web1", "web2", "--alone")
     assert (ran.code, ran.out) == (2, "")
     assert "nobody knows whether another host runs web1, web2 by now" in ran.err
     assert cluster.names() == []
+    cluster.answer("StartVmAlone", r.VmReply(vm=cluster.vms["web1"]))
     ran = await run("vm", "start", "web1", "--alone", "--yes")
     assert ran == (0, "web1 was started\n", "")
     assert cluster.names() == ["StartVmAlone"]

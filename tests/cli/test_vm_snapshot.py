@@ -5,23 +5,25 @@ from __future__ import annotations
 import json
 
 import pytest
+from msgspec.structs import replace
 
+from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.vm import Power
+from blixard.model.vm import Power, SnapshotState, VmSnapshot
 from tests.cli.conftest import Run
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
 
 SNAPSHOT = ("vm", "snapshot")
 TAKE = (*SNAPSHOT, "create", "web1", "clean")
 
 
 @pytest.fixture(autouse=True)
-async def vm(run: Run, cluster: MemoryCluster) -> None:
+async def vm(run: Run, cluster: ApiNode) -> None:
     await run("vm", "create", "web1", "--image", "tiny-debian:1")
     cluster.calls.clear()
 
 
-async def test_create_waits_until_it_is_ready(run: Run, cluster: MemoryCluster) -> None:
+async def test_create_waits_until_it_is_ready(run: Run, cluster: ApiNode) -> None:
     ran = await run(*TAKE, "--description", "as installed", "--timeout", "90s")
     assert ran == (0, "snapshot clean of web1 is ready, with the guest's memory\n", "")
     assert cluster.names() == ["CreateVmSnapshot", "WaitVmSnapshot"]
@@ -30,10 +32,14 @@ async def test_create_waits_until_it_is_ready(run: Run, cluster: MemoryCluster) 
     assert (waited.snapshot, waited.timeout_seconds) == ("clean", 90)
 
 
-async def test_no_wait(run: Run, cluster: MemoryCluster) -> None:
+async def test_no_wait(run: Run, cluster: ApiNode) -> None:
     ran = await run(*TAKE, "--no-wait")
     assert ran.out == "snapshot clean of web1 is creating\n"
     assert cluster.names() == ["CreateVmSnapshot"]
+    wait = r.WaitVmSnapshotRequest(name="web1", snapshot="clean", timeout_seconds=60)
+    await cluster.node.call("VmService/WaitVmSnapshot", wait)
+    # The revert stays pending for as long as the hypervisor is unavailable.
+    cluster.node.fail = lambda operation, uuid: BlixardError(Code.UNAVAILABLE, "no hypervisor")
     ran = await run(*SNAPSHOT, "revert", "web1", "clean", "--no-wait", "--yes")
     assert ran.out == "web1 is being reverted to clean\n"
     ran = await run(*SNAPSHOT, "list", "web1")
@@ -42,9 +48,18 @@ async def test_no_wait(run: Run, cluster: MemoryCluster) -> None:
     assert " snapshots     clean\n reverting to  clean\n" in ran.out
 
 
-async def test_list_to_the_letter(run: Run) -> None:
-    await run(*TAKE, "--description", "as installed")
-    await run(*SNAPSHOT, "create", "web1", "later", "--no-wait")
+async def test_list_to_the_letter(run: Run, cluster: ApiNode) -> None:
+    later = VmSnapshot(name="later", created_at_ms=1_800_000_000_000)
+    clean = replace(
+        later,
+        name="clean",
+        description="as installed",
+        state=SnapshotState.READY,
+        memory=True,
+        power=Power.RUNNING,
+        disk_mib=2048,
+    )
+    cluster.answer("ListVmSnapshots", r.ListVmSnapshotsReply(snapshots=(clean, later)))
     ran = await run(*SNAPSHOT, "list", "web1")
     assert ran.out == (
         " NAME   STATE     VM                    DISK   CREATED                  DESCRIPTION\n"
@@ -69,17 +84,18 @@ async def test_list_to_the_letter(run: Run) -> None:
     ],
 )
 async def test_revert(
-    run: Run, cluster: MemoryCluster, words: tuple[str, ...], power: Power | None
+    run: Run, cluster: ApiNode, words: tuple[str, ...], power: Power | None
 ) -> None:
     await run(*TAKE)
     cluster.calls.clear()
     ran = await run(*SNAPSHOT, "revert", "web1", "clean", "--yes", *words)
-    assert ran == (0, "web1 is reverted to clean; web1 is running on demo1\n", "")
+    state = "stopped" if power is Power.STOPPED else "running"
+    assert ran == (0, f"web1 is reverted to clean; web1 is {state} on n1\n", "")
     assert cluster.names() == ["RevertVmSnapshot", "WaitVmSnapshot"]
     assert cluster.calls[0].request.power is power
 
 
-async def test_delete(run: Run, cluster: MemoryCluster) -> None:
+async def test_delete(run: Run, cluster: ApiNode) -> None:
     await run(*TAKE)
     ran = await run(*SNAPSHOT, "delete", "web1", "clean", "--yes", "-o", "json")
     assert json.loads(ran.out)["snapshots"] == []
@@ -89,7 +105,7 @@ async def test_delete(run: Run, cluster: MemoryCluster) -> None:
 
 
 @pytest.mark.parametrize("action", ["delete", "revert"])
-async def test_what_destroys_something_asks(run: Run, cluster: MemoryCluster, action: str) -> None:
+async def test_what_destroys_something_asks(run: Run, cluster: ApiNode, action: str) -> None:
     ran = await run(*SNAPSHOT, action, "web1", "clean")
     assert ran.code == 2
     assert ran.err.endswith("? Nobody is here to ask\nhint: --yes says yes\n")
@@ -102,7 +118,7 @@ async def test_an_unknown_snapshot(run: Run) -> None:
     assert ran.err.endswith("hint: blixard vm snapshot list web1\n")
 
 
-async def test_one_that_could_not_be_taken(run: Run, cluster: MemoryCluster) -> None:
+async def test_one_that_could_not_be_taken(run: Run, cluster: ApiNode) -> None:
     cluster.scripted = [BlixardError(Code.RESOURCE_EXHAUSTED, "no space left", field="snapshot")]
     ran = await run(*TAKE)
     assert (ran.code, ran.out) == (1, "")

@@ -3,50 +3,61 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
 
+from blixard.model import requests as r
 from blixard.model.vm import DiskSpec
+from blixard.model.volume import Volume, VolumeState
 from tests.cli.conftest import Run
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
 
 CREATE = ("volume", "create", "data", "--size", "10GiB")
 VM = ("vm", "create", "web1", "--image", "tiny-debian:1")
 
 
-async def test_create_waits_until_the_volume_is_there(run: Run, cluster: MemoryCluster) -> None:
-    assert await run(*CREATE) == (0, "data is ready on demo1, 10 GiB\n", "")
+async def test_create_waits_until_the_volume_is_there(run: Run, cluster: ApiNode) -> None:
+    assert await run(*CREATE) == (0, "data is ready on n1, 10 GiB\n", "")
     assert cluster.names() == ["CreateVolume", "GetVolume"]
     assert cluster.calls[0].request.size_mib == 10240
     assert cluster.calls[1].request.wait_seconds == 300
 
 
-async def test_no_wait_does_not_wait(run: Run, cluster: MemoryCluster) -> None:
-    assert (await run(*CREATE, "--no-wait")).out == "data is creating on demo1, 10 GiB\n"
+async def test_no_wait_does_not_wait(run: Run, cluster: ApiNode) -> None:
+    assert (await run(*CREATE, "--no-wait")).out == "data is creating on n1, 10 GiB\n"
     assert cluster.names() == ["CreateVolume"]
 
 
-async def test_a_volume_that_cannot_be_made_is_an_error(run: Run, cluster: MemoryCluster) -> None:
-    cluster.volumes.full = True
+async def test_a_volume_that_cannot_be_made_is_an_error(run: Run, cluster: ApiNode) -> None:
+    failed = Volume(name="data", state=VolumeState.FAILED, message="no space left")
+    cluster.answer("GetVolume", r.VolumeReply(volume=failed))
     ran = await run(*CREATE)
     assert (ran.code, ran.out) == (1, "")
     assert "no space left" in ran.err
 
 
-async def test_list_and_show_to_the_letter(run: Run, cluster: MemoryCluster) -> None:
+async def test_list_and_show_to_the_letter(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE)
-    found = cluster.volumes.found
-    found["data"] = replace(found["data"], attached_to="web1", size_mib=20480)
+    await cluster.add_vm("web1", running=False, disks=(DiskSpec(volume="data"),))
+    await cluster.add_vm("web2", running=False)
+    # A resize that is in progress, without the fields that differ between runs.
+    growing = partial(replace, size_mib=20480, uuid="", created_at_ms=0)
+    cluster.edit("GetVolume", lambda reply: replace(reply, volume=growing(reply.volume)))
+    cluster.edit(
+        "ListVolumes", lambda reply: replace(reply, volumes=tuple(map(growing, reply.volumes)))
+    )
     assert (await run("volume", "list")).out == (
-        " NAME  STATE  NODE   SIZE    VM\n data  ready  demo1  20 GiB  web1\n"
+        " NAME  STATE  NODE  SIZE    VM\n data  ready  n1    20 GiB  web1\n"
     )
     assert (await run("volume", "list", "--vm", "web2", "-q")).out == ""
     assert (await run("volume", "list", "-q")).out == "data\n"
     assert (await run("volume", "show", "data")).out == (
         " name         data\n"
+        " tenant       default\n"
         " state        ready\n"
-        " node         demo1\n"
+        " node         n1\n"
         " size         20 GiB\n"
         " size so far  10 GiB\n"
         " attached to  web1\n"
@@ -55,13 +66,13 @@ async def test_list_and_show_to_the_letter(run: Run, cluster: MemoryCluster) -> 
     assert (shown["name"], shown["size_mib"], shown["seen_mib"]) == ("data", 20480, 10240)
 
 
-async def test_resize_and_delete(run: Run, cluster: MemoryCluster) -> None:
+async def test_resize_and_delete(run: Run, cluster: ApiNode) -> None:
     await run(*CREATE)
     assert (await run("volume", "resize", "data", "--size", "20GiB")).out == (
-        "data is ready on demo1, 20 GiB\n"
+        "data is ready on n1, 20 GiB\n"
     )
     assert (await run("volume", "delete", "data", "--yes")).out == "data is deleted\n"
-    assert cluster.volumes.found == {}
+    assert not cluster.node.state.volumes
     ran = await run("volume", "show", "data")
     assert ran.code != 0
     assert "no volume data" in ran.err
@@ -73,21 +84,24 @@ async def test_delete_without_waiting_says_so(run: Run) -> None:
     assert ran.out == "data is being deleted\n"
 
 
-async def test_a_vm_gets_volumes_and_a_disc(run: Run, cluster: MemoryCluster) -> None:
+async def test_a_vm_gets_volumes_and_a_disc(run: Run, cluster: ApiNode) -> None:
+    await run("volume", "create", "log", "--size", "1MiB")
+    await cluster.add_image("disc")
     options = ("--volume", "data,size=10GiB", "--volume", "log,read-only", "--cdrom", "disc:1")
     assert (await run(*VM, *options)).code == 0
-    spec = cluster.calls[0].request.spec
+    spec = cluster.request("CreateVm").spec
     assert spec.disks == (
         DiskSpec(volume="data", size_mib=10240),
         DiskSpec(volume="log", read_only=True),
     )
     assert spec.cdrom == "disc:1"
     shown = (await run("vm", "show", "web1")).out
-    assert "data 10 GiB, log read-only" in shown
+    assert "data 10 GiB, log 1 MiB read-only" in shown
     assert "disc:1" in shown
 
 
-async def test_update_replaces_detaches_and_ejects(run: Run, cluster: MemoryCluster) -> None:
+async def test_update_replaces_detaches_and_ejects(run: Run, cluster: ApiNode) -> None:
+    await run(*CREATE)
     await run(*VM)
     await run("vm", "update", "web1", "--volume", "data")
     request = cluster.calls[-1].request
@@ -107,7 +121,7 @@ async def test_update_replaces_detaches_and_ejects(run: Run, cluster: MemoryClus
     ],
 )
 async def test_what_makes_no_sense_is_named(
-    run: Run, cluster: MemoryCluster, options: tuple[str, ...], said: str
+    run: Run, cluster: ApiNode, options: tuple[str, ...], said: str
 ) -> None:
     ran = await run(*VM, *options)
     assert ran.code != 0
@@ -115,7 +129,7 @@ async def test_what_makes_no_sense_is_named(
     assert cluster.calls == []
 
 
-async def test_volumes_and_none_do_not_go_together(run: Run, cluster: MemoryCluster) -> None:
+async def test_volumes_and_none_do_not_go_together(run: Run, cluster: ApiNode) -> None:
     ran = await run("vm", "update", "web1", "--volume", "data", "--no-volumes")
     assert ran.code == 2
     assert cluster.calls == []

@@ -1,4 +1,4 @@
-"""A cluster in memory and a client of it, over HTTP and gRPC on Unix sockets."""
+"""An in-process node, and a client that is connected to it over a Unix socket."""
 
 from __future__ import annotations
 
@@ -10,18 +10,19 @@ import pytest
 from blixard.client.aio import AsyncClient
 from blixard.client.retry import RetryPolicy
 from blixard.transport.http.server import HttpServer
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode, api_node
 
 QUICK = RetryPolicy(attempts=3, first_delay=0.001, longest_delay=0.001)
 
 
 @pytest.fixture
-async def cluster() -> MemoryCluster:
-    return MemoryCluster()
+async def cluster(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[ApiNode]:
+    async with api_node(tmp_path_factory.mktemp("node")) as node:
+        yield node
 
 
 @pytest.fixture
-async def socket(cluster: MemoryCluster, tmp_path: Path) -> AsyncIterator[str]:
+async def socket(cluster: ApiNode, tmp_path: Path) -> AsyncIterator[str]:
     server = HttpServer(cluster)
     await server.listen_unix(tmp_path / "api.sock")
     yield f"unix://{tmp_path}/api.sock"

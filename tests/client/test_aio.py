@@ -1,4 +1,4 @@
-"""The asynchronous client against a cluster in memory, over real sockets."""
+"""The asynchronous client against an in-process node, over real sockets."""
 
 from __future__ import annotations
 
@@ -13,27 +13,28 @@ import pytest
 from blixard.client.aio import AsyncClient
 from blixard.client.retry import RetryPolicy
 from blixard.model import request_id
+from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
-from blixard.model.image import Image
 from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
 from blixard.security import tokens
 from blixard.transport.grpc.server import GrpcServer
 from tests.client.conftest import QUICK
-from tests.support.memory_cluster import BOOT_LOG, MemoryCluster
+from tests.support import replies
+from tests.support.api_node import BOOT_LOG, ApiNode
 
 GONE = BlixardError(Code.UNAVAILABLE, "no leader")
 SPEC = VmSpec(name="web1", image="tiny:1", vcpus=2, memory_mib=128)
 
 
 @pytest.fixture(autouse=True)
-def image(cluster: MemoryCluster) -> None:
-    cluster.images["tiny", "1"] = Image(name="tiny", version="1")
+async def image(cluster: ApiNode) -> None:
+    await cluster.add_image("tiny")
 
 
 @pytest.fixture(params=["http", "grpc"])
 async def wired(
-    request: pytest.FixtureRequest, cluster: MemoryCluster, socket: str, tmp_path: Path
+    request: pytest.FixtureRequest, cluster: ApiNode, socket: str, tmp_path: Path
 ) -> AsyncIterator[AsyncClient]:
     server = GrpcServer(cluster)
     await server.listen_unix(tmp_path / "grpc.sock")
@@ -45,7 +46,9 @@ async def wired(
 
 async def test_a_vms_life(wired: AsyncClient) -> None:
     created = await wired.create_vm(SPEC, power=Power.RUNNING)
-    assert (created.spec, created.status.state) == (SPEC, VmState.CREATING)
+    spec = created.spec  # the node fills in the defaults of the other fields
+    given = VmSpec(name=spec.name, image=spec.image, vcpus=spec.vcpus, memory_mib=spec.memory_mib)
+    assert (given, created.status.state) == (SPEC, VmState.CREATING)
     reply = await wired.wait_vm("web1", [WaitCondition.RUNNING])
     assert reply.vm is not None and reply.vm.status.addresses == ("10.0.2.15",)
     assert [vm.spec.name for vm in await wired.list_vms()] == ["web1"]
@@ -65,9 +68,7 @@ async def test_errors_arrive_as_they_were_raised(wired: AsyncClient) -> None:
     assert error.message == "there is no VM web2"
 
 
-async def test_one_request_id_through_all_attempts(
-    wired: AsyncClient, cluster: MemoryCluster
-) -> None:
+async def test_one_request_id_through_all_attempts(wired: AsyncClient, cluster: ApiNode) -> None:
     cluster.scripted = [GONE, GONE]
     await wired.create_vm(SPEC)
     ids = {call.request_id for call in cluster.calls}
@@ -76,7 +77,7 @@ async def test_one_request_id_through_all_attempts(
 
 
 async def test_each_logical_call_has_an_id_of_its_own(
-    client: AsyncClient, cluster: MemoryCluster
+    client: AsyncClient, cluster: ApiNode
 ) -> None:
     await client.create_vm(SPEC)
     await client.start_vm("web1")
@@ -84,16 +85,14 @@ async def test_each_logical_call_has_an_id_of_its_own(
     assert first != second
 
 
-async def test_a_client_gives_up_with_the_last_error(
-    client: AsyncClient, cluster: MemoryCluster
-) -> None:
+async def test_a_client_gives_up_with_the_last_error(client: AsyncClient, cluster: ApiNode) -> None:
     cluster.scripted = [GONE, GONE, BlixardError(Code.UNAVAILABLE, "still none"), GONE]
     with pytest.raises(BlixardError, match="still none"):
         await client.start_vm("web1")
     assert len(cluster.calls) == 3
 
 
-async def test_other_errors_are_final(client: AsyncClient, cluster: MemoryCluster) -> None:
+async def test_other_errors_are_final(client: AsyncClient, cluster: ApiNode) -> None:
     cluster.scripted = [BlixardError(Code.DEADLINE_EXCEEDED, "outcome unknown")]
     with pytest.raises(BlixardError, match="outcome unknown"):
         await client.start_vm("web1")
@@ -101,7 +100,7 @@ async def test_other_errors_are_final(client: AsyncClient, cluster: MemoryCluste
 
 
 async def test_a_call_ends_with_its_deadline_whatever_the_server_asks(
-    socket: str, cluster: MemoryCluster
+    socket: str, cluster: ApiNode
 ) -> None:
     cluster.scripted = [BlixardError(Code.UNAVAILABLE, "in an hour", retry_after=3600.0)] * 2
     async with AsyncClient(socket, timeout=5.0, retry=RetryPolicy(budget=1e9)) as client:
@@ -118,17 +117,17 @@ async def test_a_daemon_that_is_not_there(tmp_path: Path) -> None:
 
 
 async def test_the_console_ends_by_itself_without_follow(
-    wired: AsyncClient, cluster: MemoryCluster
+    wired: AsyncClient, cluster: ApiNode
 ) -> None:
-    await wired.create_vm(SPEC)
+    await cluster.add_vm("web1")
     assert b"".join([data async for data in wired.console("web1")]) == BOOT_LOG
     assert b"".join([data async for data in wired.console("web1", tail_bytes=7)]) == BOOT_LOG[-7:]
 
 
 async def test_closing_a_console_that_follows_cancels_it(
-    wired: AsyncClient, cluster: MemoryCluster
+    wired: AsyncClient, cluster: ApiNode
 ) -> None:
-    await wired.create_vm(SPEC)
+    await cluster.add_vm("web1")
     chunks = wired.console("web1", follow=True)
     assert await anext(chunks) == BOOT_LOG
     await chunks.aclose()
@@ -136,15 +135,16 @@ async def test_closing_a_console_that_follows_cancels_it(
 
 
 async def test_a_token_secret_never_leaves_the_client(
-    client: AsyncClient, cluster: MemoryCluster
+    client: AsyncClient, cluster: ApiNode
 ) -> None:
     text = await client.create_token("ci", Role.OPERATOR, ttl_seconds=60)
     presented = tokens.parse(text)
-    stored = cluster.tokens[presented.id]
+    stored = cluster.node.state.tokens[presented.id]
     assert stored.secret_sha256 == hashlib.sha256(presented.secret.encode()).hexdigest()
     assert presented.secret not in repr(cluster.calls)
-    assert (stored.name, stored.role, stored.ttl_seconds) == ("ci", Role.OPERATOR, 60)
-    assert await client.create_token("ci", Role.OPERATOR) != text
+    ttl_ms = stored.expires_at_ms - stored.created_at_ms
+    assert (stored.name, stored.role, ttl_ms) == ("ci", Role.OPERATOR, 60_000)
+    assert await client.create_token("cd", Role.OPERATOR) != text
 
 
 async def test_status_and_images(client: AsyncClient) -> None:
@@ -155,19 +155,25 @@ async def test_status_and_images(client: AsyncClient) -> None:
     assert (await client.health()).healthy
 
 
-async def test_the_progress_of_an_import_on_the_node(client: AsyncClient) -> None:
+async def test_the_progress_of_an_import_on_the_node(client: AsyncClient, cluster: ApiNode) -> None:
+    cluster.answer("ShareVmImage", *replies.IMPORT_PROGRESS)
     items = [item async for item in client.share_image("/srv/x.raw", "x", "1")]
     assert [item.done_bytes for item in items] == [1024, 4096]
     assert items[-1].image is not None and items[-1].changed
 
 
-async def test_the_progress_of_a_fetch(client: AsyncClient) -> None:
+async def test_the_progress_of_a_fetch(client: AsyncClient, cluster: ApiNode) -> None:
+    cluster.answer("FetchVmImage", *replies.IMPORT_PROGRESS)
     items = [item async for item in client.fetch_image("https://h/x.raw", "x", "1")]
     assert [item.done_bytes for item in items] == [1024, 4096]
     assert items[-1].image is not None and items[-1].changed
 
 
-async def test_the_verdict_on_an_image(client: AsyncClient) -> None:
+async def test_the_verdict_on_an_image(client: AsyncClient, cluster: ApiNode) -> None:
+    halfway = r.VerifyProgress(done_bytes=1, total_bytes=2)
+    cluster.answer(
+        "VerifyVmImage", halfway, r.VerifyProgress(done_bytes=2, total_bytes=2, done=True)
+    )
     items = [item async for item in client.verify_image("x", "1")]
     assert [(item.done_bytes, item.done, item.problem) for item in items] == [
         (1, False, ""),

@@ -11,10 +11,9 @@ import pytest
 from blixard.client.aio import AsyncClient
 from blixard.client.blocking import Client
 from blixard.model.errors import BlixardError, Code
-from blixard.model.image import Image
-from blixard.model.vm import VmSpec
+from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.client.conftest import QUICK
-from tests.support.memory_cluster import BOOT_LOG, MemoryCluster
+from tests.support.api_node import BOOT_LOG, ApiNode
 
 
 def public(cls: type) -> set[str]:
@@ -29,12 +28,13 @@ def test_both_clients_have_the_same_methods_and_parameters() -> None:
         assert blocking.__doc__ == asynchronous.__doc__
 
 
-async def test_a_script(socket: str, cluster: MemoryCluster) -> None:
-    cluster.images["tiny", "1"] = Image(name="tiny", version="1")
+async def test_a_script(socket: str, cluster: ApiNode) -> None:
+    await cluster.add_image("tiny")
 
     def script() -> tuple[list[str], bytes]:
         with Client(socket, retry=QUICK) as client:
-            client.create_vm(VmSpec(name="web1", image="tiny:1"))
+            client.create_vm(VmSpec(name="web1", image="tiny:1"), power=Power.RUNNING)
+            client.wait_vm("web1", [WaitCondition.RUNNING])
             names = [vm.spec.name for vm in client.list_vms()]
             return names, b"".join(client.console("web1"))
 
@@ -60,14 +60,15 @@ async def test_errors_of_a_stream_reach_the_script(socket: str) -> None:
         await asyncio.to_thread(script)
 
 
-async def test_leaving_a_stream_cancels_it(socket: str, cluster: MemoryCluster) -> None:
-    cluster.images["tiny", "1"] = Image(name="tiny", version="1")
+async def test_leaving_a_stream_cancels_it(socket: str, cluster: ApiNode) -> None:
+    await cluster.add_image("tiny")
     first: list[bytes] = []
     seen = threading.Event()
 
     def script() -> None:
         with Client(socket, retry=QUICK) as client:
-            client.create_vm(VmSpec(name="web1", image="tiny:1"))
+            client.create_vm(VmSpec(name="web1", image="tiny:1"), power=Power.RUNNING)
+            client.wait_vm("web1", [WaitCondition.RUNNING])
             chunks = client.console("web1", follow=True)
             first.append(next(chunks))
             chunks.close()

@@ -14,11 +14,13 @@ from blixard.client.discovery.dns import SERVICE, look_up
 from blixard.client.discovery.found import Found
 from blixard.client.grammar import Address, read, read_all
 from blixard.client.retry import NEVER
+from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.transport.http.server import HttpServer
+from tests.support import replies
+from tests.support.api_node import ApiNode
 from tests.support.certificates import certificates
 from tests.support.dns_server import DnsServer, dns_server
-from tests.support.memory_cluster import MemoryCluster
 
 NAME = f"{SERVICE}.cluster.test"
 
@@ -44,7 +46,7 @@ def ca_file(tmp_path: Path) -> str:
 
 
 @pytest.fixture
-async def nodes(cluster: MemoryCluster) -> AsyncIterator[Nodes]:
+async def nodes(cluster: ApiNode) -> AsyncIterator[Nodes]:
     first, second = HttpServer(cluster), HttpServer(cluster)
     port = await first.listen_tls("127.0.0.1", 0, certificates().server_context())
     await second.listen_tls("127.0.0.2", port, certificates().server_context())
@@ -91,11 +93,11 @@ async def test_what_is_wrong_is_said(
 
 
 async def test_a_client_finds_its_node_by_a_name(
-    server: DnsServer, nodes: Nodes, cluster: MemoryCluster, ca_file: str
+    server: DnsServer, nodes: Nodes, cluster: ApiNode, ca_file: str
 ) -> None:
     server.records[NAME, "SRV"] = [f"0 0 {nodes.port} localhost."]
     async with AsyncClient(
-        str(search(server)), token=cluster.bearer, ca_file=ca_file, members=False
+        str(search(server)), token=await cluster.add_token(), ca_file=ca_file, members=False
     ) as client:
         assert client.addresses == []
         await client.health()
@@ -112,13 +114,15 @@ def test_nobody_is_searched_for_who_could_not_prove_himself() -> None:
 
 
 async def test_a_client_survives_the_loss_of_the_node_it_was_given(
-    nodes: Nodes, cluster: MemoryCluster, ca_file: str
+    nodes: Nodes, cluster: ApiNode, ca_file: str
 ) -> None:
-    cluster.membership.members.clear()
-    for host in ("127.0.0.1", "127.0.0.2"):
-        cluster.membership.add(host)
+    members = (replies.member("127.0.0.1"), replies.member("127.0.0.2"))
+    cluster.answer("ListMembers", r.ListMembersReply(members=members))
     async with AsyncClient(
-        f"https://127.0.0.1:{nodes.port}", token=cluster.bearer, ca_file=ca_file, retry=NEVER
+        f"https://127.0.0.1:{nodes.port}",
+        token=await cluster.add_token(),
+        ca_file=ca_file,
+        retry=NEVER,
     ) as client:
         await client.health()
         while len(client.addresses) == 1:  # it asks in the background

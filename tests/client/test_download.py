@@ -11,9 +11,10 @@ import pytest
 
 from blixard.client.aio import AsyncClient
 from blixard.client.download import FileTarget
+from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Image
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
 
 MIB = 1 << 20
 CONTENT = bytes(5 * MIB) + b"boot" + bytes(3 * MIB + 7) + b"x" + bytes(MIB)
@@ -22,11 +23,8 @@ SHA = hashlib.sha256(CONTENT).hexdigest()
 
 
 @pytest.fixture
-def image(cluster: MemoryCluster) -> Image:
-    image = Image(name="x", version="1", sha256=SHA, size_bytes=len(CONTENT))
-    cluster.images["x", "1"] = image
-    cluster.extents = EXTENTS
-    return image
+async def image(cluster: ApiNode) -> Image:
+    return await cluster.add_image("x", "1", CONTENT)
 
 
 async def refusal(client: AsyncClient, path: Path) -> BlixardError:
@@ -56,9 +54,15 @@ async def test_exported_with_its_holes(client: AsyncClient, image: Image, tmp_pa
     ids=["less", "more", "other", "none"],
 )
 async def test_another_content_never_appears(
-    client: AsyncClient, image: Image, cluster: MemoryCluster, tmp_path: Path, extents: list[object]
+    client: AsyncClient,
+    image: Image,
+    cluster: ApiNode,
+    tmp_path: Path,
+    extents: list[tuple[int, bytes]],
 ) -> None:
-    cluster.extents = extents  # type: ignore[assignment]
+    cluster.answer(
+        "ExportVmImage", *(r.ImageExtent(zeros=zeros, data=data) for zeros, data in extents)
+    )
     folder = tmp_path / "out"
     folder.mkdir()
     error = await refusal(client, folder / "x.raw")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
@@ -11,30 +12,27 @@ from blixard.client.aio import AsyncClient
 from blixard.client.retry import NEVER
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
-from blixard.model.vm import Vm, VmSpec
 from blixard.transport.http.server import HttpServer
 from tests.client.conftest import QUICK
-from tests.support.memory_cluster import BOOT_LOG, MemoryCluster
+from tests.support.api_node import BOOT_LOG, ApiNode, api_node
 
 GONE = BlixardError(Code.UNAVAILABLE, "it broke")
-Listen = Callable[[str], Awaitable[MemoryCluster]]
+Listen = Callable[[str], Awaitable[ApiNode]]
 
 
 @pytest.fixture
 async def listen(tmp_path: Path) -> AsyncIterator[Listen]:
-    """listen(name) -> a cluster behind the socket of that name."""
-    servers = []
+    """A function that starts a node behind the socket with the given name."""
+    async with AsyncExitStack() as stack:
 
-    async def start(name: str) -> MemoryCluster:
-        cluster = MemoryCluster()
-        server = HttpServer(cluster)
-        await server.listen_unix(tmp_path / name)
-        servers.append(server)
-        return cluster
+        async def start(name: str) -> ApiNode:
+            node = await stack.enter_async_context(api_node(tmp_path / f"node-{name}"))
+            server = HttpServer(node)
+            await server.listen_unix(tmp_path / name)
+            stack.push_async_callback(server.close, grace_seconds=0.0)
+            return node
 
-    yield start
-    for server in servers:
-        await server.close(grace_seconds=0.0)
+        yield start
 
 
 @pytest.fixture
@@ -100,7 +98,7 @@ async def test_an_upload_goes_to_one_that_answers(two: str, listen: Listen, tmp_
 
 async def test_a_stream_begins_elsewhere(two: str, listen: Listen) -> None:
     b = await listen("b")
-    b.vms["web1"] = Vm(spec=VmSpec(name="web1"))
+    await b.add_vm("web1")
     async with AsyncClient(two, retry=NEVER) as client:
         assert b"".join([data async for data in client.console("web1")]) == BOOT_LOG
 

@@ -12,14 +12,14 @@ from blixard.model.errors import BlixardError, Code
 from blixard.transport.grpc.server import GrpcServer
 from blixard.transport.http.server import HttpServer
 from tests.client.conftest import QUICK
+from tests.support.api_node import ApiNode
 from tests.support.certificates import certificates
-from tests.support.memory_cluster import MemoryCluster
 
 HOST = "127.0.0.1"
 
 
 @pytest.fixture(params=["https", "grpc"])
-async def endpoint(request: pytest.FixtureRequest, cluster: MemoryCluster) -> AsyncIterator[str]:
+async def endpoint(request: pytest.FixtureRequest, cluster: ApiNode) -> AsyncIterator[str]:
     ours = certificates()
     server: HttpServer | GrpcServer
     if request.param == "https":
@@ -39,8 +39,8 @@ def ca_file(tmp_path: Path) -> str:
     return str(path)
 
 
-async def test_the_right_token_and_ca(endpoint: str, cluster: MemoryCluster, ca_file: str) -> None:
-    async with AsyncClient(endpoint, token=cluster.bearer, ca_file=ca_file) as client:
+async def test_the_right_token_and_ca(endpoint: str, cluster: ApiNode, ca_file: str) -> None:
+    async with AsyncClient(endpoint, token=await cluster.add_token(), ca_file=ca_file) as client:
         assert (await client.health()).healthy
     assert cluster.calls[0].principal.name == "ci"
 
@@ -52,10 +52,10 @@ async def test_a_wrong_token(endpoint: str, ca_file: str) -> None:
     assert caught.value.code is Code.UNAUTHENTICATED
 
 
-async def test_another_clusters_ca(endpoint: str, cluster: MemoryCluster, tmp_path: Path) -> None:
+async def test_another_clusters_ca(endpoint: str, cluster: ApiNode, tmp_path: Path) -> None:
     path = tmp_path / "other.pem"
     path.write_bytes(certificates("Other CA").ca)
-    client = AsyncClient(endpoint, token=cluster.bearer, ca_file=str(path), retry=QUICK)
+    client = AsyncClient(endpoint, token=await cluster.add_token(), ca_file=str(path), retry=QUICK)
     async with client:
         with pytest.raises(BlixardError) as caught:
             await client.health()

@@ -12,8 +12,8 @@ import pytest
 from blixard.client.aio import AsyncClient
 from blixard.client.upload import CHUNK_BYTES, FileBody
 from blixard.model.errors import BlixardError, Code
+from tests.support.api_node import ApiNode
 from tests.support.descriptors import open_files
-from tests.support.memory_cluster import MemoryCluster
 
 CONTENT = os.urandom(2 * CHUNK_BYTES + 12345)
 
@@ -38,7 +38,7 @@ async def test_the_bytes_arrive_and_progress_is_told(client: AsyncClient, file: 
 
 
 async def test_a_second_attempt_sends_the_file_from_its_start(
-    client: AsyncClient, cluster: MemoryCluster, file: Path
+    client: AsyncClient, cluster: ApiNode, file: Path
 ) -> None:
     cluster.scripted = [BlixardError(Code.UNAVAILABLE, "no leader")]
     reply = await client.upload_image(file, "disk", "1")
@@ -55,7 +55,7 @@ async def test_the_server_judges_the_checksum(client: AsyncClient, file: Path) -
 
 @pytest.mark.parametrize("kind", ["missing", "directory", "fifo"])
 async def test_what_is_no_file_is_refused_before_any_call(
-    client: AsyncClient, cluster: MemoryCluster, tmp_path: Path, kind: str
+    client: AsyncClient, cluster: ApiNode, tmp_path: Path, kind: str
 ) -> None:
     path = tmp_path / kind
     if kind == "directory":
@@ -73,7 +73,7 @@ async def test_what_is_no_file_is_refused_before_any_call(
     ("size", "word"), [(len(CONTENT) - 1, "shrank"), (len(CONTENT) + 1, "grew")]
 )
 async def test_a_file_that_changes_fails_the_upload(
-    client: AsyncClient, cluster: MemoryCluster, file: Path, size: int, word: str
+    client: AsyncClient, cluster: ApiNode, file: Path, size: int, word: str
 ) -> None:
     def change(_done: int, _total: int) -> None:
         os.truncate(file, size)

@@ -1,4 +1,4 @@
-"""The examples of docs/client.md run as they stand, against a cluster in memory."""
+"""The examples of docs/client.md run as they stand, against an in-process node."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ import pytest
 
 from blixard.client import AsyncClient, Client
 from blixard.client.address import DEFAULT_ENDPOINT, parse_all
-from blixard.model.image import Image
+from blixard.model import requests as r
 from blixard.transport.http.server import HttpServer
-from tests.support.memory_cluster import BOOT_LOG, MemoryCluster
+from tests.support import replies
+from tests.support.api_node import BOOT_LOG, api_node
 
 PAGE = (Path(__file__).parents[2] / "docs" / "client.md").read_text()
 EXAMPLES = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
@@ -30,12 +31,14 @@ PRINTED = (
 
 @pytest.fixture
 async def endpoint(tmp_path: Path) -> AsyncIterator[str]:
-    cluster = MemoryCluster()
-    cluster.images["debian", "13.1"] = Image(name="debian", version="13.1")
-    server = HttpServer(cluster)
-    await server.listen_unix(tmp_path / "api.sock")
-    yield f"unix://{tmp_path}/api.sock"
-    await server.close(grace_seconds=0.0)
+    async with api_node(tmp_path / "node") as node:
+        await node.add_image("debian", "13.1")
+        node.answer("MigrateVm", r.MigrateVmReply(operation=replies.migration()))
+        node.answer("FollowOperation", *replies.migration_updates(replies.migration()))
+        server = HttpServer(node)
+        await server.listen_unix(tmp_path / "api.sock")
+        yield f"unix://{tmp_path}/api.sock"
+        await server.close(grace_seconds=0.0)
 
 
 async def test_the_examples_run(endpoint: str) -> None:

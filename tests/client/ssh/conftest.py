@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 from blixard.transport.http.server import HttpServer
-from tests.support.memory_cluster import MemoryCluster
+from tests.support.api_node import ApiNode
 from tests.support.ssh_home import home, start_sshd
 
 __all__ = ["home", "start_sshd"]
 
 
 @pytest.fixture
-async def far(cluster: MemoryCluster, tmp_path: Path) -> AsyncIterator[str]:
+async def far(cluster: ApiNode, tmp_path: Path) -> AsyncIterator[str]:
     """The path of a daemon's socket on the far side."""
     server = HttpServer(cluster)
     await server.listen_unix(tmp_path / "far.sock")

@@ -13,9 +13,8 @@ import pytest
 from blixard.client.aio import AsyncClient
 from blixard.client.retry import NEVER
 from blixard.model.errors import BlixardError, Code
-from blixard.model.vm import Vm, VmSpec
 from tests.client.conftest import QUICK
-from tests.support.memory_cluster import BOOT_LOG, MemoryCluster
+from tests.support.api_node import BOOT_LOG, STALL, ApiNode
 from tests.support.ssh_home import Home
 from tests.support.sshd import proxy
 
@@ -29,9 +28,9 @@ both_ways = pytest.mark.parametrize(
 
 @both_ways
 async def test_calls_streams_and_uploads(
-    home: Home, far: str, cluster: MemoryCluster, tmp_path: Path
+    home: Home, far: str, cluster: ApiNode, tmp_path: Path
 ) -> None:
-    cluster.vms["web1"] = Vm(spec=VmSpec(name="web1"))
+    await cluster.add_vm("web1")
     file = tmp_path / "disk.raw"
     file.write_bytes(CONTENT)
     async with AsyncClient(f"ssh://node1{far}") as client:
@@ -43,20 +42,26 @@ async def test_calls_streams_and_uploads(
 
 
 @both_ways
-async def test_the_console(home: Home, far: str, cluster: MemoryCluster) -> None:
-    cluster.vms["web1"] = Vm(spec=VmSpec(name="web1"))
+async def test_the_console(home: Home, far: str, cluster: ApiNode) -> None:
+    await cluster.add_vm("web1")
 
     async def typed() -> AsyncIterator[bytes]:
-        yield b"poweroff\r"
+        yield b"echo hello\r"
+        await asyncio.Event().wait()
 
-    async with AsyncClient(f"ssh://node1{far}") as client:
-        shown = b"".join([data async for data in client.open_console("web1", typed())])
-    assert b"poweroff" in shown
+    shown = b""
+    async with (
+        asyncio.timeout(60),
+        AsyncClient(f"ssh://node1{far}") as client,
+        aclosing(client.open_console("web1", typed())) as output,
+    ):
+        while b"\r\nhello\r\n" not in shown:
+            shown += await anext(output)
 
 
 @both_ways
-async def test_leaving_a_stream_cancels_it(home: Home, far: str, cluster: MemoryCluster) -> None:
-    cluster.vms["web1"] = Vm(spec=VmSpec(name="web1"))
+async def test_leaving_a_stream_cancels_it(home: Home, far: str, cluster: ApiNode) -> None:
+    await cluster.add_vm("web1")
     async with AsyncClient(f"ssh://node1{far}") as client:
         async with aclosing(client.console("web1", follow=True)) as shown:
             await anext(shown)
@@ -65,8 +70,9 @@ async def test_leaving_a_stream_cancels_it(home: Home, far: str, cluster: Memory
 
 
 async def test_a_broken_connection_is_unavailable_and_the_next_call_logs_in_anew(
-    home: Home, far: str, cluster: MemoryCluster
+    home: Home, far: str, cluster: ApiNode
 ) -> None:
+    cluster.answer("WaitVm", STALL)
     async with proxy(home.server.port) as between:
         home.write(port=between.port)
         async with AsyncClient(f"ssh://node1{far}", retry=NEVER) as client:
@@ -98,7 +104,7 @@ async def test_no_sshd_there(home: Home, far: str) -> None:
 
 @pytest.mark.parametrize("known", ["", "other"])
 async def test_an_unknown_host_is_shown_nothing(
-    home: Home, far: str, cluster: MemoryCluster, known: str
+    home: Home, far: str, cluster: ApiNode, known: str
 ) -> None:
     other = (home.server.key_file.with_name("user.pub")).read_text()
     home.write(
