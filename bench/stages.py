@@ -32,7 +32,7 @@ from blixard.services.authz.authorizer import Judge
 from blixard.services.base.call import Call
 from blixard.services.base.generated_values import drawn
 from blixard.services.base.resources import resources
-from blixard.services.validation.stage import check
+from blixard.services.registry import check
 from blixard.services.views import records as views
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState

@@ -1,6 +1,6 @@
 """Implements the API methods and the request pipeline that every transport shares.
 
-Start with `blixard.services.pipeline` (the stages of a call), `blixard.services.handlers` (the
+Start with `blixard.services.pipeline` (the stages of a call), `blixard.services.registry` (the
 handler of each method), `blixard.services.base.context` (the call context that a handler receives)
 and `blixard.services.base.node_context` (the components of the node that handlers use).
 

@@ -18,7 +18,7 @@ from blixard.services.base.call import Call, Dispatcher
 from blixard.services.base.ports import Moves
 from blixard.services.cluster.join import entered
 from blixard.services.pipeline import HEALTH
-from blixard.services.validation.stage import check
+from blixard.services.registry import check
 
 _ENTER, _LEAVE = "NodeService/EnterCluster", "NodeService/LeaveCluster"
 

@@ -14,7 +14,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.schema.methods import BY_KEY
 from blixard.services.base.call import Call
-from blixard.services.validation.version_gate import check_known
+from blixard.services.registry import check_known
 from tests.support.node import ROLES, InProcessNode
 from tests.support.vm_backups import init, limit_backups, refusal
 

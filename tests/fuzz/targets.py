@@ -38,7 +38,7 @@ from blixard.security.principal import Principal
 from blixard.security.secretbox import SecretBox
 from blixard.services.base.call import Call
 from blixard.services.pipeline import digest
-from blixard.services.validation.stage import check
+from blixard.services.registry import check
 from blixard.transport.grpc.errors import status_of
 from blixard.transport.http.codec import decode_error, decode_request, encode_error
 from blixard.transport.quic import framing

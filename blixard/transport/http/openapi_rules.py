@@ -12,7 +12,7 @@ from blixard.model.forward import FORWARD
 from blixard.model.rule import Rule
 from blixard.model.validate import DISK, NIC, PLACEMENT, PROTECT, SPEC
 from blixard.model.vm_fields import BY_NAME, Field
-from blixard.services.validation.fields import REQUESTS
+from blixard.services.registry import REQUESTS
 from blixard.services.validation.images import IMAGE_RULES, PLACING
 from blixard.services.validation.placement import LIMITS
 from blixard.services.validation.policies import AMOUNTS, BACKUP_AMOUNTS

@@ -9,7 +9,6 @@ from typing import Self
 from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import Effect, Kind, Method
 from blixard.transport.calls import deadline_after
-from blixard.transport.strategy.groups import group_of
 from blixard.transport.strategy.link import Link
 from blixard.transport.strategy.links import Links
 from blixard.transport.strategy.rules import repeatable
@@ -29,7 +28,7 @@ class Trip:
         self._method = method
         self._request_id = request_id
         self._deadline = deadline_after(seconds)
-        self._group = group_of(method)
+        self._group = method.group
         self._preferred = links.preferred(self._group)
         self._left = list(links.sound_first(self._preferred, method.service))
         if not self._left:
@@ -76,7 +75,7 @@ class Attempt:
     def __init__(self, link: Link, links: Links, method: Method) -> None:
         self.link = link
         self._metrics = links.metrics
-        self._labels = link.kind.value, group_of(method).value
+        self._labels = link.kind.value, method.group.value
         self._service = method.service
         self._waits = method.waits
         self._began = asyncio.get_running_loop().time()
