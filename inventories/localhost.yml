@@ -1,5 +1,5 @@
 ---
-# The node this is run on; calls go to its Unix socket.
+# The local node. API calls use its Unix socket.
 all:
   hosts:
     localhost:

@@ -1,9 +1,10 @@
 ---
-# From hosts with ssh and Python to a cluster, and again after any change or for further hosts:
+# Form a cluster from hosts that have SSH and Python. Run the playbook again to apply changes or to
+# add hosts:
 #   ansible-playbook -i INVENTORY playbooks/bootstrap.yml
-# The hosts are those of the inventory's group blixard; what its variables can say:
+# The playbook runs on the inventory group blixard. To list the variables:
 #   ansible-doc -t role blixard.core.node blixard.core.cluster
-- name: Make a cluster of the hosts
+- name: Form a cluster from the hosts
   hosts: blixard
   become: true
   gather_subset: [min]

@@ -5,7 +5,7 @@
   hosts: localhost
   gather_facts: false
   tasks:
-    - name: Let it take VMs again
+    - name: Activate the node
       blixard.core.blixard_node:
         name: "{{ lookup('blixard.core.answer', 'node_name') }}"
         state: active

@@ -5,7 +5,7 @@
   hosts: localhost
   gather_facts: false
   tasks:
-    - name: Move its VMs to other nodes
+    - name: Migrate the node's VMs to other nodes
       blixard.core.blixard_node:
         name: "{{ lookup('blixard.core.answer', 'node_name') }}"
         state: drained

@@ -9,7 +9,7 @@
     chosen_version: "{{ lookup('blixard.core.answer', 'image_version') }}"
     chosen_nodes: "{{ lookup('blixard.core.answer', 'image_nodes') or 'all' }}"
   tasks:
-    - name: Bring the image to the nodes
+    - name: Distribute the image to the nodes
       blixard.core.blixard_image:
         name: "{{ chosen_name }}"
         version: "{{ chosen_version }}"

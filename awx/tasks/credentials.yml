@@ -47,7 +47,7 @@
   register: awx_api_credential
   when: not awx_pending
 
-# Without a key file, whatever was entered in AWX stays.
+# Without a key file, the credential that was entered in AWX is kept.
 - name: Store the SSH credential
   awx.awx.credential:
     name: "{{ awx_prefix }} SSH"

@@ -30,19 +30,19 @@
       description: Downloads an image and copies it to nodes
       playbook: share_image
     - name: Back up VMs
-      description: Backs up the VMs that have no recent backup, while they run
+      description: Backs up the VMs that have no recent backup, without stopping them
       playbook: backup
     - name: Restore a VM
-      description: Makes a VM of a backup, or puts one back to it
+      description: Restores a backup as a new VM or in place
       playbook: restore
     - name: Drain a node
-      description: Moves the running VMs of a node to other nodes
+      description: Live-migrates the running VMs of a node to other nodes
       playbook: drain_node
     - name: Activate a node
-      description: Lets a drained node take VMs again
+      description: Returns a drained node to service
       playbook: activate_node
     - name: Rolling migration
-      description: Upgrades and reboots the hosts in turn, while their VMs keep running
+      description: Upgrades and reboots the hosts in sequence while their VMs keep running
       playbook: rolling_migration
       on_nodes: true
   loop_control:

@@ -35,7 +35,7 @@
     label: "{{ item.name }}"
   register: awx_inventories
 
-- name: Fill them from the cluster
+- name: Create the inventory sources
   awx.awx.inventory_source:
     name: "{{ awx_prefix }} {{ item }}"
     inventory: "{{ awx_prefix }} {{ item }}"

@@ -26,11 +26,11 @@
         identifier: approve
         approval_node:
           name: "{{ awx_prefix }}: Approve the plan"
-          description: The job before this step lists the hosts that would reboot and the VMs that would move
+          description: The previous job lists the hosts that would reboot and the VMs that would migrate
           timeout: "{{ awx_approval_timeout | int }}"
       register: awx_approval_step
 
-    - name: Add the plan before it
+    - name: Add the plan before the approval
       awx.awx.workflow_job_template_node:
         identifier: plan
         unified_job_template: "{{ awx_prefix }}: Rolling migration"
@@ -43,7 +43,8 @@
         unified_job_template: "{{ awx_prefix }}: Rolling migration"
       register: awx_migration_step
 
-    # A task of its own: together with approval_node, the module sends the link to a URL that does not exist.
+    # This needs a separate task. Combined with approval_node, the module sends the link to a URL
+    # that does not exist.
     - name: Put the migration after the approval
       awx.awx.workflow_job_template_node:
         identifier: approve

@@ -88,7 +88,8 @@ awx_surveys:
       max: 255
     - variable: image_url
       question_name: URL
-      question_description: A node downloads it. Leave empty if the cluster has the image.
+      question_description: >-
+        URL that a node downloads the image from. Leave empty if the cluster already has the image.
       type: text
       required: false
       default: ""
@@ -104,18 +105,20 @@ awx_surveys:
       max: 64
     - variable: image_nodes
       question_name: Nodes
-      question_description: Which nodes get a copy. Names or labels (zone=b) separated by commas, or all.
+      question_description: >-
+        The nodes that get a replica. Enter names or labels (zone=b) separated by commas, or all.
       type: text
       required: false
       default: all
       min: 0
       max: 2048
 
-  # A schedule may start this one, so no answer is required.
+  # A schedule may start this playbook, so no answer is required.
   backup:
     - variable: backup_vm
       question_name: VM
-      question_description: The name of one VM. Leave this and the labels empty for all VMs.
+      question_description: >-
+        The name of one VM. To back up all VMs, leave both this field and the labels empty.
       type: text
       required: false
       default: ""
@@ -123,7 +126,7 @@ awx_surveys:
       max: 63
     - variable: backup_labels
       question_name: Labels
-      question_description: The VMs that have these, such as tier=db,stage=prod.
+      question_description: Back up the VMs that have these labels, such as tier=db,stage=prod.
       type: text
       required: false
       default: ""
@@ -131,15 +134,15 @@ awx_surveys:
       max: 2048
     - variable: backup_store
       question_name: Store
-      question_description: Leave empty where there is only one.
+      question_description: Name of the backup store. Leave empty if there is only one store.
       type: text
       required: false
       default: ""
       min: 0
       max: 63
     - variable: backup_max_age
-      question_name: New enough
-      question_description: A VM with a backup this new gets no other. With 0, each gets one.
+      question_name: Maximum backup age
+      question_description: Skip VMs that have a backup at most this old. Enter 0 to back up every VM.
       type: text
       required: false
       default: 1h
@@ -147,7 +150,7 @@ awx_surveys:
       max: 63
     - variable: backup_verify
       question_name: Verify
-      question_description: Read the backups once more.
+      question_description: Read the backups back to verify them.
       type: multiplechoice
       required: false
       default: "no"
@@ -156,7 +159,7 @@ awx_surveys:
   restore:
     - variable: restore_vm
       question_name: VM
-      question_description: The name that it had when it was backed up.
+      question_description: The name that the VM had when it was backed up.
       type: text
       required: true
       default: ""
@@ -164,7 +167,7 @@ awx_surveys:
       max: 63
     - variable: restore_backup
       question_name: Backup
-      question_description: Its id. Leave empty for the newest.
+      question_description: ID of the backup. Leave empty for the newest backup.
       type: text
       required: false
       default: ""
@@ -172,7 +175,7 @@ awx_surveys:
       max: 63
     - variable: restore_store
       question_name: Store
-      question_description: Leave empty where there is only one.
+      question_description: Name of the backup store. Leave empty if there is only one store.
       type: text
       required: false
       default: ""
@@ -180,7 +183,7 @@ awx_surveys:
       max: 63
     - variable: restore_new_name
       question_name: New name
-      question_description: Leave empty for the name that it had.
+      question_description: Leave empty to keep the original name.
       type: text
       required: false
       default: ""
@@ -188,14 +191,15 @@ awx_surveys:
       max: 63
     - variable: restore_replace
       question_name: Replace
-      question_description: A VM that has the name is stopped, and loses what it has written since the backup.
+      question_description: >-
+        Restore in place. The existing VM is stopped and loses all data written since the backup.
       type: multiplechoice
       required: false
       default: "no"
       choices: ["no", "yes"]
     - variable: restore_keep_identity
       question_name: Keep the identity
-      question_description: A VM that is gone gets its UUID and its addresses back.
+      question_description: Restore a deleted VM with its original UUID and addresses.
       type: multiplechoice
       required: false
       default: "no"
@@ -212,7 +216,7 @@ awx_surveys:
     - &node
       variable: node_name
       question_name: Node
-      question_description: Its name in the cluster.
+      question_description: Name of the node in the cluster.
       type: text
       required: true
       default: ""
@@ -228,8 +232,10 @@ awx_surveys:
       max: 128
     - &unmovable
       variable: blixard_unmovable
-      question_name: VMs that cannot move
-      question_description: Refuse to start, shut them down until the node is back, or leave them on the node.
+      question_name: VMs that cannot migrate
+      question_description: >-
+        Refuse to start the drain, shut the VMs down until the node is back, or leave them on the
+        node.
       type: multiplechoice
       required: false
       default: refuse
@@ -239,18 +245,20 @@ awx_surveys:
     - *node
     - &return
       variable: blixard_return
-      question_name: VMs that move back
-      question_description: Those that were put on the node by name, all that left it, or none.
+      question_name: VMs to migrate back
+      question_description: >-
+        The VMs that were explicitly placed on the node, all VMs that the drain migrated away, or
+        none.
       type: multiplechoice
       required: false
       default: pinned
       choices: [pinned, all, none]
 
-  # A schedule starts this one, so no answer may be required.
+  # A schedule starts this playbook, so no answer may be required.
   rolling_migration:
     - variable: blixard_at_once
       question_name: Hosts at a time
-      question_description: The cluster keeps its majority whatever you enter.
+      question_description: The cluster keeps its quorum regardless of this value.
       type: integer
       required: false
       default: 1

@@ -6,13 +6,13 @@ releases:
     fragments:
     - 0.1.0.yml
     modules:
-    - description: Manage one image of a Blixard cluster
+    - description: Manage an image of a Blixard cluster
       name: blixard_image
       namespace: ''
     - description: List images of a Blixard cluster
       name: blixard_image_info
       namespace: ''
-    - description: Manage one virtual machine of a Blixard cluster
+    - description: Manage a virtual machine of a Blixard cluster
       name: blixard_vm
       namespace: ''
     - description: List virtual machines of a Blixard cluster
@@ -20,23 +20,22 @@ releases:
       namespace: ''
     plugins:
       callback:
-      - description: One line a task, with what it did
+      - description: Print one line per task result
         name: brief
         namespace: null
     release_date: '2026-11-23'
   0.10.0:
     changes:
       minor_changes:
-      - The playbook ``blixard.core.backup`` backs up the VMs that have no recent
-        backup, and ``blixard.core.restore`` makes a VM of a backup.
-      - blixard_cluster_info - ``old_disks`` and ``old_disk_bytes`` count what recovered
-        VMs have left on their old hosts.
-      - blixard_vm, blixard_vms - ``protect`` keeps copies of a VM's disks on other
-        nodes, and ``status.protection`` of each VM says how old they are.
-      - node role - lets the daemon write to the stores in ``backup.stores`` of ``blixard_settings``,
-        also below ``/var/backups``, ``/home`` and ``/opt``.
-      release_summary: Backups of running VMs, by hand and by schedules, and copies
-        of VMs on other nodes to recover them from.
+        - Add the playbook ``blixard.core.backup``, which backs up the VMs that have no recent
+          backup, and ``blixard.core.restore``, which restores a VM from a backup.
+        - blixard_cluster_info - ``old_disks`` and ``old_disk_bytes`` count the disks that VMs left
+          on their former hosts after a failover.
+        - blixard_vm, blixard_vms - ``protect`` replicates a VM's disks to other nodes, and
+          ``status.protection`` reports the replication lag.
+        - node role - give the daemon write access to the stores in ``backup.stores`` of
+          ``blixard_settings``, including those below ``/var/backups``, ``/home`` and ``/opt``.
+      release_summary: Manual and scheduled backups of running VMs, and VM replication with failover.
     fragments:
     - backups.yml
     - node-backup-stores.yml
@@ -51,38 +50,34 @@ releases:
     - description: List the backups, stores and schedules of a Blixard cluster
       name: blixard_backup_info
       namespace: ''
-    - description: Manage a schedule of backups in a Blixard cluster
+    - description: Manage a backup schedule of a Blixard cluster
       name: blixard_backup_schedule
       namespace: ''
-    - description: Start a VM of a failed Blixard node from its copy
+    - description: Fail over a VM from a failed Blixard node to a replica
       name: blixard_vm_recover
       namespace: ''
     release_date: '2026-12-26'
   0.2.0:
     changes:
       minor_changes:
-      - blixard_image - images can be fetched by the node from a URL with the new
-        option ``url``.
-      - blixard_vm - ``disk`` of an existing VM can grow.
-      - blixard_vm - ``firmware`` and ``graphics`` choose how a VM boots and whether
-        it has a screen.
-      - blixard_vm - ``nics`` can name the network ``nat`` and those of the node's
-        configuration, and can change on an existing VM, also while it runs.
-      - blixard_vm - add ``state=paused`` and the condition ``paused`` of ``wait_for``.
-      - blixard_vm - add ``state=restarted``, which restarts the VM each time.
-      - blixard_vm - add the condition ``agent`` of ``wait_for``, and ``status.agent_connected``
-        to the result.
-      - blixard_vm - new options ``disks``, which attaches volumes, and ``cdrom``.
-      - blixard_vm - options ``clone_of``, which makes a VM like another with a copy
-        of its disk, and ``new_name``, which renames one.
-      - blixard_vm - within ``max_vcpus`` and ``max_memory`` a running guest takes
-        up changed sizes.
-      - blixard_vm_info - addresses are those that the guest's agent tells, where
-        one is connected.
-      - blixard_vm_snapshot - new module that takes, deletes and goes back to snapshots
-        of VMs.
-      release_summary: One node that one can trust. Everything a VM can do on a single
-        host.
+        - blixard_image - add the option ``url``, which makes the node download the image.
+        - blixard_vm - ``disk`` of an existing VM can grow.
+        - blixard_vm - add the options ``firmware`` and ``graphics``, which select the boot firmware
+          and the display.
+        - blixard_vm - ``nics`` accepts the network ``nat`` and the networks in the node's
+          configuration, and can be changed on an existing VM, even while it runs.
+        - blixard_vm - add ``state=paused`` and the condition ``paused`` of ``wait_for``.
+        - blixard_vm - add ``state=restarted``, which restarts the VM each time.
+        - blixard_vm - add the condition ``agent`` of ``wait_for``, and ``status.agent_connected``
+          to the result.
+        - blixard_vm - new options ``disks``, which attaches volumes, and ``cdrom``.
+        - blixard_vm - add the options ``clone_of``, which clones a VM, and ``new_name``, which
+          renames a VM.
+        - blixard_vm - CPU and memory changes within ``max_vcpus`` and ``max_memory`` apply to a
+          running guest.
+        - blixard_vm_info - addresses come from the guest agent if it is connected.
+        - blixard_vm_snapshot - new module that takes, deletes and reverts to snapshots of VMs.
+      release_summary: Complete VM management on a single host.
     fragments:
     - 0.2.0.yml
     - agent.yml
@@ -95,32 +90,31 @@ releases:
     - url.yml
     - volumes.yml
     modules:
-    - description: Take, delete and go back to snapshots of a VM
+    - description: Take, delete and revert to snapshots of a VM
       name: blixard_vm_snapshot
       namespace: ''
-    - description: Manage one volume of a Blixard cluster
+    - description: Manage a volume of a Blixard cluster
       name: blixard_volume
       namespace: ''
     release_date: '2026-12-01'
   0.3.0:
     changes:
-      release_summary: Works with clusters of several nodes; any of them can be the
-        endpoint.
+      release_summary: Support for clusters of several nodes. Any node can be the endpoint.
     release_date: '2026-12-17'
   0.4.0:
     changes:
       major_changes:
-      - cluster - new role that makes one cluster of hosts with ``blixardd``.
-      - node - new role that installs ``blixardd`` with libvirt and QEMU on a host,
-        and keeps both up to date.
+        - cluster - new role that forms a cluster from hosts that run ``blixardd``.
+        - node - new role that installs ``blixardd`` with libvirt and QEMU on a host, and keeps both
+          up to date.
       minor_changes:
-      - brief - tasks of roles stand under their own name, and what is included or
-        passes a role's check of its arguments has no line of its own without ``-v``.
-      - endpoint - takes ``ssh://user@host``, which reaches a node's Unix socket by
-        the command ssh, and passes over addresses that only other clients of the
-        cluster understand.
-      release_summary: Addresses of the other clients are taken too, and roles make
-        a cluster of bare hosts.
+        - brief - show the tasks of roles without the role prefix, and hide includes and role
+          argument validation unless ``-v`` is given.
+        - endpoint - accept ``ssh://user@host``, which connects to a node's Unix socket through ssh,
+          and skip endpoints that only other clients support.
+      release_summary: >-
+        The modules accept the endpoint lists of other clients, and new roles form a cluster from
+        bare hosts.
     fragments:
     - 0.4.0.yml
     - addresses.yml
@@ -128,21 +122,20 @@ releases:
     - brief-roles.yml
     objects:
       role:
-      - description: Make one cluster of hosts that run blixardd
+      - description: Form a cluster from hosts that run blixardd
         name: cluster
         namespace: null
-      - description: Install blixardd on a host, with what it needs
+      - description: Install blixardd and its dependencies on a host
         name: node
         namespace: null
     release_date: '2026-12-22'
   0.5.0:
     changes:
       minor_changes:
-      - blixard_image - ``state=present`` needs no source for an image that is there.
-      - blixard_image - says with ``replicas``, ``pinned`` and ``prefetched`` on which
-        nodes an image is to be, waits until it is there, and returns who sent how
-        much of it.
-      - blixard_vm - ``node`` says where a VM has to be. Its image is fetched there.
+        - blixard_image - ``state=present`` needs no source for an existing image.
+        - blixard_image - ``replicas``, ``pinned`` and ``prefetched`` select the nodes that store an
+          image. The module waits for the replicas and returns the bytes that each node sent.
+        - blixard_vm - ``node`` selects the node of a VM. The image is transferred to that node.
       release_summary: Images are copied to nodes before VMs need them, and VMs can
         be placed on a node.
     fragments:
@@ -152,27 +145,26 @@ releases:
   0.6.0:
     changes:
       bugfixes:
-      - All modules - with ansible-core 2.22 a play no longer begins with a deprecation
-        warning.
-      - blixard_vm, blixard_vm_snapshot - check mode no longer fails where a task
-        before would have brought the image, volume or VM that is missing; it warns.
-      - modules and inventory plugin - an empty variable such as ``BLIXARD_ENDPOINT``
-        is an unset one, as AWX passes them.
+        - All modules - with ansible-core 2.22, a play no longer begins with a deprecation warning.
+        - blixard_vm, blixard_vm_snapshot - check mode warns instead of failing if an image, volume
+          or VM is missing, because an earlier task may create it.
+        - modules and inventory plugin - an empty environment variable such as ``BLIXARD_ENDPOINT``,
+          as AWX passes it, is treated as not set.
       minor_changes:
-      - blixard_image - reads the source of a new name or version whatever ``sha256``
-        says, and compares it.
-      - blixard_vm - ``user_data`` and ``network_config`` can be mappings; they reached
-        the guest as Python text.
-      - blixard_vm - ``user_data`` can change on an existing VM, for the next first
-        boot.
-      - blixard_vm - warns of texts that cloud-init in the guest cannot read, and
-        of an address that two VMs have.
-      - modules - warn where a text option is given something else, with the text
-        that was understood, as for ``version=13.10`` without quotes.
-      - node role - Blixard's dependencies are installed in the versions that were
-        tested with it.
-      release_summary: Mappings are taken for a guest's texts, and what a guest could
-        not read is warned of.
+        - blixard_image - for a new name or version, always read the source and compare it with
+          ``sha256``.
+        - blixard_vm - ``user_data`` and ``network_config`` can be mappings. Previously, a mapping
+          reached the guest in Python syntax.
+        - blixard_vm - ``user_data`` can be changed on an existing VM, and applies at the next first
+          boot.
+        - blixard_vm - warn about data that cloud-init cannot parse, and about an address that two
+          VMs share.
+        - modules - warn if a string option receives another type, such as ``version=13.10`` without
+          quotes, and show the resulting string.
+        - node role - install the tested versions of Blixard's dependencies.
+      release_summary: >-
+        Cloud-init data can be given as mappings, and data that a guest could not parse causes a
+        warning.
     fragments:
     - check-mode.yml
     - empty-variables.yml
@@ -181,50 +173,47 @@ releases:
     - texts.yml
     plugins:
       inventory:
-      - description: VMs of a Blixard cluster as hosts
+      - description: Use the VMs of a Blixard cluster as inventory hosts
         name: blixard
         namespace: null
     release_date: '2026-12-23'
   0.7.0:
     changes:
       minor_changes:
-      - blixard_vm - ``address`` of an interface on network ``nat`` is the one that
-        its guest gets by DHCP.
-      - blixard_vm - ``autostart``, ``autostart_order`` and ``autostart_delay`` say
-        whether a VM starts after its host has booted.
-      - blixard_vm - ``new_tenant`` moves a VM with its volumes to another tenant.
-      - node role - installs libvirt's hook, which keeps it from starting a VM that
-        another node may run, and opens port 7004.
-      release_summary: VMs move between nodes while they run, and go to other tenants.
+        - blixard_vm - ``address`` sets the DHCP address of an interface on the network ``nat``.
+        - blixard_vm - ``autostart``, ``autostart_order`` and ``autostart_delay`` control whether
+          and when a VM starts after its host has booted.
+        - blixard_vm - ``new_tenant`` transfers a VM and its volumes to another tenant.
+        - node role - install the libvirt hook that prevents starting a VM that another node may be
+          running, and open port 7004.
+      release_summary: Live migration of VMs between nodes, and transfer of VMs between tenants.
     fragments:
     - addresses.yml
     - release.yml
     modules:
-    - description: Move a VM to another node
+    - description: Migrate a VM to another node
       name: blixard_vm_migrate
       namespace: ''
     release_date: '2026-12-23'
   0.8.0:
     changes:
       major_changes:
-      - rolling_migration - new role, and playbook of the same name, that upgrades
-        and reboots hosts in turn while their VMs run on.
-      - rolling_upgrade - new playbook that gives the hosts another version of Blixard,
-        one after another.
+        - rolling_migration - new role and playbook that upgrade and reboot hosts in sequence while
+          their VMs keep running.
+        - rolling_upgrade - new playbook that installs another version of Blixard on one host at a
+          time.
       minor_changes:
-      - blixard_vm - ``node`` is the home of a VM. One that exists moves there, unless
-        its home takes no VMs or does not answer; ``away`` in the result says so.
-      - blixard_vm - ``placement`` says which VMs are apart or together, and which
-        labels their nodes have.
-      - blixard_vm - check mode says which node a new VM gets, and what speaks against
-        each other one.
-      release_summary: VMs go to the nodes that they are to be on, and hosts are emptied,
-        upgraded and rebooted in turn.
+        - blixard_vm - ``node`` sets the home node of a VM. An existing VM migrates to that node,
+          unless the node is cordoned or unreachable, which ``away`` in the result reports.
+        - blixard_vm - ``placement`` sets affinity, anti-affinity and node label rules.
+        - blixard_vm - check mode reports the node selected for a new VM, and why each other node
+          was not selected.
+      release_summary: VM placement rules, node drains, and rolling upgrades and reboots of hosts.
     fragments:
     - rolling.yml
     - summary-0.8.0.yml
     modules:
-    - description: Empty a node, and have it take VMs again
+    - description: Cordon, drain or activate a node
       name: blixard_node
       namespace: ''
     - description: List the nodes of a Blixard cluster
@@ -237,87 +226,82 @@ releases:
   0.9.0:
     changes:
       bugfixes:
-      - blixard inventory plugin - ``ca_file`` and a cache directory are relative
-        to the inventory file.
-      - blixard inventory plugin - the cache is no longer used after the endpoint,
-        token or filters have changed.
-      - blixard_image - an HTML page, an archive or an encrypted volume is no longer
-        taken for a raw disk.
-      - blixard_image - the error for a missing ``path`` names the machine that was
-        searched.
-      - blixard_vm - a task that detaches a volume waits until the volume is free.
-      - blixard_vm - an unquoted MAC address of digits that begins with 60 or more
-        is no longer taken for another one.
-      - blixard_vm, blixard_policy - a byte order mark before ``user_data``, ``network_config``
-        or ``text`` is dropped.
-      - blixard_vm, blixard_vms - ``state=stopped`` is recorded, and reported as a
-        change once, where the guest went off by itself.
-      - modules - an unknown option is reported as an unsupported parameter.
-      - node role - a relative ``blixard_wheel`` or ``blixard_wheelhouse`` is also
-        looked for in the current directory. Playbooks that were run by name did not
-        find it there.
+        - blixard inventory plugin - ``ca_file`` and a cache directory are relative to the inventory
+          file.
+        - blixard inventory plugin - the cache is no longer used after the endpoint, token or
+          filters have changed.
+        - blixard_image - an HTML page, an archive or an encrypted volume is no longer mistaken for
+          a raw disk.
+        - blixard_image - the error for a missing ``path`` names the host that was searched.
+        - blixard_vm - a task that detaches a volume waits until the volume is free.
+        - blixard_vm - an unquoted, all-digit MAC address that begins with 60 or more is no longer
+          misread as another address.
+        - blixard_vm, blixard_policy - a byte order mark before ``user_data``, ``network_config`` or
+          ``text`` is dropped.
+        - blixard_vm, blixard_vms - if the guest powered itself off, ``state=stopped`` updates the
+          desired state and reports a change once.
+        - modules - an unknown option is reported as an unsupported parameter.
+        - node role - a relative ``blixard_wheel`` or ``blixard_wheelhouse`` is also searched in the
+          current directory. Previously, playbooks that were run by name did not find the file
+          there.
       minor_changes:
-      - Add ``extensions/audit/event_query.yml`` for indirect node counting in AWX.
-      - Add the event source ``blixard.core.events`` and the rulebook ``blixard.core.drain_failed_disk``.
-      - The collection declares what an execution environment needs for it, which
-        is an SSH client.
-      - The documentation has guides for a first cluster, routine work and a lost
-        host.
-      - The playbook ``blixard.core.restore_etcd`` puts that etcd back to a backup.
-      - The playbooks ``blixard.core.bootstrap``, ``blixard.core.image_rollout`` and
-        ``blixard.core.remove_node`` run by name, without a checkout.
-      - blixard inventory plugin - ``guest_connection`` has VMs reached through their
-        guest agent.
-      - blixard inventory plugin - ``include`` adds the cluster's nodes as hosts,
-        in the group ``blixard``.
-      - blixard inventory plugin - an expired cache is used while the cluster does
-        not answer (``cache_stale_timeout``).
-      - blixard inventory plugin - options may be templates, and an unknown option
-        gets a warning.
-      - blixard_image - ``checksum`` takes a SHA-256 or SHA-512, a line or a file
-        of ``SHA256SUMS``, or the address of one.
-      - blixard_image - ``controller_path`` uploads a file from the controller, also
-        in a play on the nodes.
-      - blixard_image - ``url_username``, ``url_password`` and ``url_headers`` log
-        in to the server of ``url``.
-      - blixard_image - an interrupted upload or download goes on in the next run.
-      - blixard_image - takes disks as they are published, compressed, in tar, zip
-        or OVA, and as vmdk, vdi, vhd or vhdx.
-      - blixard_vm - ``wait_for`` accepts ``detached``.
-      - blixard_vm - check mode returns the planned ``vm`` and ``node`` of a new VM.
-      - blixard_vm, blixard_vms - ``clone_of`` takes a VM that runs or has volumes
-        or snapshots, and ``from_snapshot`` names one of these.
-      - blixard_vm, blixard_vms - ``forwards`` of an interface on network ``nat``
-        lead ports of the host to the guest.
-      - blixard_vm, blixard_vms - ``os``, ``disk_bus``, ``nic_model``, ``clock``,
-        ``tpm``, ``secure_boot``, ``hyperv`` and ``drivers`` give a VM the hardware
-        that Windows needs.
-      - blixard_vm, blixard_vms - ``ssh_keys``, ``password`` and ``packages`` write
-        the user-data for them. The password is hashed on the controller.
-      - cluster role - the entry point ``remove`` empties a node and removes it from
-        the cluster.
-      - cluster role - the entry point ``remove`` takes the node's member out of that
-        etcd.
-      - modules - ``msg`` names the option instead of the API's field. ``error.field``
-        is unchanged.
-      - modules - ``wait_timeout`` and the other options that count seconds take a
-        duration such as ``1h 30m``.
-      - modules - a value that has kept typographic quotes is warned of.
-      - modules - an empty string counts as not set. The notes of each module list
-        the exceptions.
-      - modules - sizes may be written ``2G`` or ``2Gi``, MAC addresses with capitals
-        or hyphens, and endpoints as ``HTTPS://``, ``unix:/PATH`` or with an IPv6
-        address without brackets.
-      - 'node role - ``blixard_consensus: etcd`` sets up Debian''s etcd by the new
-        role ``blixard.core.etcd``, with TLS, compaction and backups.'
-      - node role - installs ``swtpm`` and ``swtpm-tools``, for VMs with a TPM.
-      - node role - it refuses to give a host another engine than the one that has
-        its log.
-      - rolling_migration role - a host with a member of that etcd is taken only when
-        etcd can do without it.
-      release_summary: Modules for all that playbooks do with a cluster, a connection
-        through the guest agent, an event source, playbooks by name, and images and
-        values as people have them.
+        - Add ``extensions/audit/event_query.yml`` for indirect node counting in AWX.
+        - Add the event source ``blixard.core.events`` and the rulebook
+          ``blixard.core.drain_failed_disk``.
+        - The collection declares its execution environment dependency, an SSH client.
+        - Add guides for a first cluster, routine operations and a host failure.
+        - Add the playbook ``blixard.core.restore_etcd``, which restores the etcd that the roles
+          have set up from a backup.
+        - The playbooks ``blixard.core.bootstrap``, ``blixard.core.image_rollout`` and
+          ``blixard.core.remove_node`` run by name, without a checkout.
+        - blixard inventory plugin - ``guest_connection`` connects to VMs through their guest agent.
+        - blixard inventory plugin - ``include`` adds the cluster's nodes as hosts, in the group
+          ``blixard``.
+        - blixard inventory plugin - an expired cache is used while the cluster is unreachable
+          (``cache_stale_timeout``).
+        - blixard inventory plugin - options can be templates, and an unknown option causes a
+          warning.
+        - blixard_image - ``checksum`` accepts a SHA-256 or SHA-512 checksum, a line of
+          ``SHA256SUMS``, or the path or URL of such a file.
+        - blixard_image - ``controller_path`` uploads a file from the controller, also in a play on
+          the nodes.
+        - blixard_image - ``url_username``, ``url_password`` and ``url_headers`` log in to the
+          server of ``url``.
+        - blixard_image - an interrupted upload or download resumes on the next run.
+        - blixard_image - accept compressed disks, disks in tar, zip or OVA archives, and the
+          formats vmdk, vdi, vhd and vhdx.
+        - blixard_vm - ``wait_for`` accepts ``detached``.
+        - blixard_vm - check mode returns the planned ``vm`` and ``node`` of a new VM.
+        - blixard_vm, blixard_vms - ``clone_of`` accepts a VM that is running or has volumes or
+          snapshots, and ``from_snapshot`` selects a snapshot to clone.
+        - blixard_vm, blixard_vms - ``forwards`` forwards host ports to an interface on the network
+          ``nat``.
+        - blixard_vm, blixard_vms - ``os``, ``disk_bus``, ``nic_model``, ``clock``, ``tpm``,
+          ``secure_boot``, ``hyperv`` and ``drivers`` give a VM the hardware that Windows needs.
+        - blixard_vm, blixard_vms - ``ssh_keys``, ``password`` and ``packages`` generate the
+          corresponding user data. The password is hashed on the controller.
+        - cluster role - the entry point ``remove`` drains a node and removes it from the cluster.
+        - cluster role - the entry point ``remove`` also removes the node's member from the etcd
+          that the roles have set up.
+        - modules - ``msg`` names the option instead of the API's field. ``error.field`` is
+          unchanged.
+        - modules - ``wait_timeout`` and other options in seconds accept a duration such as ``1h
+          30m``.
+        - modules - warn about a value that is enclosed in typographic quotes.
+        - modules - an empty string counts as not set. The notes of each module list the exceptions.
+        - modules - accept sizes such as ``2G`` or ``2Gi``, MAC addresses with upper-case letters or
+          hyphens, and endpoints written as ``HTTPS://``, ``unix:/PATH`` or with an IPv6 address
+          without brackets.
+        - >-
+          node role - ``blixard_consensus: etcd`` sets up Debian's etcd through the new role
+          ``blixard.core.etcd``, with TLS, compaction and backups.
+        - node role - installs ``swtpm`` and ``swtpm-tools``, for VMs with a TPM.
+        - node role - refuse to change the consensus engine of a host that already has a log.
+        - rolling_migration role - a host that runs an etcd member is processed only when etcd keeps
+          its quorum without that member.
+      release_summary: >-
+        Modules for all cluster tasks, a connection through the guest agent, an event source,
+        playbooks that run by name, and support for more image formats and value notations.
     fragments:
     - copies.yml
     - etcd.yml
@@ -335,7 +319,7 @@ releases:
     - description: Manage the settings of a Blixard cluster
       name: blixard_cluster
       namespace: ''
-    - description: Write the state of a Blixard cluster to a file
+    - description: Back up the state of a Blixard cluster to a file
       name: blixard_cluster_backup
       namespace: ''
     - description: Show the status and settings of a Blixard cluster
@@ -344,10 +328,10 @@ releases:
     - description: List the libvirt domains that a Blixard node could adopt
       name: blixard_domain_info
       namespace: ''
-    - description: Write an image of a Blixard cluster to a file
+    - description: Export an image of a Blixard cluster to a file
       name: blixard_image_export
       namespace: ''
-    - description: Set the role of a node in a Blixard cluster, or remove it
+    - description: Set the Raft role of a Blixard node, or remove the node
       name: blixard_member
       namespace: ''
     - description: List the networks of a Blixard cluster
@@ -368,7 +352,7 @@ releases:
     - description: Manage an API token of a Blixard cluster
       name: blixard_token
       namespace: ''
-    - description: Make a virtual machine of a libvirt domain in a Blixard cluster
+    - description: Adopt a libvirt domain as a virtual machine of a Blixard cluster
       name: blixard_vm_adopt
       namespace: ''
     - description: Copy a file to or from a virtual machine of a Blixard cluster
@@ -377,10 +361,10 @@ releases:
     - description: Run a program in a virtual machine of a Blixard cluster
       name: blixard_vm_exec
       namespace: ''
-    - description: Write a virtual machine of a Blixard cluster to an archive
+    - description: Export a virtual machine of a Blixard cluster to an archive
       name: blixard_vm_export
       namespace: ''
-    - description: Make a virtual machine of an archive in a Blixard cluster
+    - description: Import a virtual machine from an archive into a Blixard cluster
       name: blixard_vm_import
       namespace: ''
     - description: Manage a set of virtual machines of a Blixard cluster
@@ -391,7 +375,7 @@ releases:
       namespace: ''
     objects:
       role:
-      - description: Set up Debian's etcd for the log of a Blixard cluster
+      - description: Set up Debian's etcd as the consensus engine of a Blixard cluster
         name: etcd
         namespace: null
     plugins:

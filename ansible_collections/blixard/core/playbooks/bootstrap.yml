@@ -1,9 +1,11 @@
 ---
-# Make a cluster of hosts that have ssh and Python. Run it again after a change, or to add hosts:
+# Form a cluster from hosts that have SSH and Python. Run the playbook again to apply changes or to
+# add hosts:
 #   ansible-playbook -i INVENTORY blixard.core.bootstrap -e blixard_wheel=blixard-VERSION-py3-none-any.whl
-# It builds nothing on the controller. The hosts are those of the inventory's group blixard. Variables:
+# Nothing is built on the controller. The playbook runs on the inventory group blixard. To list the
+# variables:
 #   ansible-doc -t role blixard.core.node blixard.core.cluster
-- name: Make a cluster of the hosts
+- name: Form a cluster from the hosts
   hosts: blixard
   become: true
   gather_subset: [min]

@@ -1,6 +1,7 @@
 ---
-# Tells AWX which VMs a job managed through the API. Each query is jq over a task's result.
-# VMs that were only listed do not count, nor one that check mode only planned: it has no uuid.
+# Tells AWX which VMs a job managed through the API. Each query is a jq expression over a task's
+# result. VMs that were only listed are not counted. Neither are VMs that check mode only planned,
+# which have no uuid.
 blixard.core.blixard_vm: &vms
   query: >-
     .. | objects

@@ -25,7 +25,7 @@ class ActionModule(ApiAction):
         if not args.pop("controller_path", None) or params["state"] == "absent":
             result = super().on_target(args, params, task_vars)
             if params["path"] and _lacks_file(result):
-                result["msg"] += ". That is the target; for a file on the controller use controller_path"
+                result["msg"] += ". The file was searched on the target; for a file on the controller, use controller_path"
             return result
         path = self.find_file("controller_path", params["controller_path"])
         with naming({"path": "controller_path"}):

@@ -7,12 +7,14 @@ from __future__ import annotations
 DOCUMENTATION = r"""
 name: brief
 type: stdout
-short_description: One line a task, with what it did
+short_description: Print one line per task result
 version_added: "0.1.0"
 description:
-  - Prints one line for each task and host, or for each item of a loop, with the C(msg) of its result.
-  - Failures print their whole message. C(-v) adds the results, C(--diff) the differences.
-  - A task whose result is hidden by C(no_log) shows its status alone.
+  - Prints one line for each task and host, or for each item of a loop, with the C(msg) of its
+    result.
+  - Failures print their complete message. C(-v) adds the results, and C(--diff) adds the
+    differences.
+  - A task whose result is hidden by C(no_log) shows only its status.
 extends_documentation_fragment:
   - result_format_callback
 requirements:

@@ -9,13 +9,16 @@ name: guest
 short_description: Run tasks in a Blixard VM through its guest agent
 version_added: "0.9.0"
 description:
-  - Reaches a VM through the cluster's API and the QEMU guest agent, so the VM needs neither a network nor sshd.
-  - The guest needs a running C(qemu-guest-agent) that may run programs and access files, C(/bin/sh), and for most
-    modules Python. The token needs the role operator.
+  - Connects to a VM through the cluster's API and the QEMU guest agent, so the VM needs neither a
+    network nor sshd.
+  - The guest needs C(/bin/sh) and a running C(qemu-guest-agent) that is allowed to run programs and
+    access files. Most modules also need Python. The token needs the operator role.
 notes:
-  - Tasks run as root, whatever C(ansible_user) says. Use C(become) and C(become_user) for another user. There is no
-    terminal, and no become password is sent, since root needs none.
-  - A command is never sent twice. If the connection breaks while it runs, the host counts as unreachable.
+  - Tasks run as root, regardless of C(ansible_user). Use C(become) and C(become_user) to run as
+    another user. There is no terminal, and no become password is sent, because root does not need a
+    password.
+  - A command is never sent twice. If the connection breaks while a command runs, the host is
+    reported as unreachable.
 options:
   vm:
     description:
@@ -33,7 +36,9 @@ options:
     vars:
       - name: ansible_blixard_command_timeout
   pipelining:
-    description: Send a module as the input of Python instead of copying it first. That saves several calls a task.
+    description: >-
+      Send a module to Python's standard input instead of copying it first. This saves several API
+      calls per task.
     type: bool
     default: true
     env:
@@ -44,7 +49,9 @@ options:
     vars:
       - name: ansible_pipelining
   endpoint:
-    description: Where the API listens, in order of preference, as for the modules. Any node will do.
+    description: >-
+      API endpoints in order of preference, in the same format as for the modules. Any node of the
+      cluster can be used.
     type: list
     elements: str
     default:
@@ -61,14 +68,14 @@ options:
     vars:
       - name: ansible_blixard_token
   ca_file:
-    description: PEM file with the authority of the cluster's certificates.
+    description: PEM file with the cluster's CA certificate.
     type: str
     env:
       - name: BLIXARD_CA_FILE
     vars:
       - name: ansible_blixard_ca_file
   caller:
-    description: What the caller calls itself in the cluster's audit log.
+    description: Caller name to record in the cluster's audit log.
     type: str
     env:
       - name: BLIXARD_CALLER
@@ -83,7 +90,7 @@ options:
     vars:
       - name: ansible_blixard_timeout
   retries:
-    description: How often to try again after all endpoints were unavailable.
+    description: Number of retries after all endpoints were unavailable.
     type: int
     default: 5
     vars:
@@ -159,7 +166,7 @@ class Connection(ConnectionBase):
             login = {"USER": self.default_user, "LOGNAME": self.default_user}
             done = _guest.run(client, vm, command, stdin, login, self.get_option("command_timeout"))
         if done.truncated:
-            raise AnsibleError(f"blixard: the command in VM {vm} printed too much; write to a file and fetch that")
+            raise AnsibleError(f"blixard: the output of the command in VM {vm} is too large; redirect it to a file and fetch the file")
         return done.rc, done.stdout, done.stderr
 
     def put_file(self, in_path: str, out_path: str) -> None:

@@ -11,24 +11,25 @@ class ModuleDocFragment:
     DOCUMENTATION = r"""
 options: {}
 notes:
-  - An option that is an empty string counts as not set. The exceptions are required options,
-    C(name), C(version) and C(tenants), and the options where empty is a value, which are C(cdrom),
-    C(content), C(description), C(network_config), C(reason) and C(user_data).
-  - An option that counts seconds takes a duration too, as V(90s) or V(1h 30m). A size is in MiB, or has a unit,
-    as V(2G), V(2Gi) or V(2 GiB).
+  - An option whose value is an empty string is treated as not set. The exceptions are required
+    options, C(name), C(version) and C(tenants), and the options for which an empty string is a
+    meaningful value, namely C(cdrom), C(content), C(description), C(network_config), C(reason) and
+    C(user_data).
+  - An option in seconds also accepts a duration, such as V(90s) or V(1h 30m). A size is a number of
+    MiB or has a unit, such as V(2G), V(2Gi) or V(2 GiB).
 attributes:
   check_mode:
     description: Can run in C(check_mode) and return changed status prediction without modifying target.
   diff_mode:
     description: Will return details on what has changed (or possibly needs changing in C(check_mode)), when in diff mode.
   action:
-    description: Has an action plugin of the same name, which can make the call from the controller.
+    description: Has an action plugin of the same name, which can call the API from the controller.
     support: full
   async:
     description: Supports being used with the C(async) keyword.
     support: full
   platform:
-    description: Target operating systems that it runs on.
+    description: Supported target operating systems.
     support: full
     platforms: posix
 """

@@ -11,24 +11,26 @@ class ModuleDocFragment:
     DOCUMENTATION = r"""
 options:
   store:
-    description: A name of the nodes' setting C(backup.stores). It can be left out where there is only one.
+    description: >-
+      Name of a backup store in the nodes' C(backup.stores) setting. Optional if only one store is
+      configured.
     type: str
   node:
     description:
-      - The node that opens the store, where nodes do not share its directory. By default it is the node of the VM,
-        or the one that is asked.
-      - A backup is always taken by the node of its VM.
+      - The node that opens the store, if the nodes do not share the store's directory. The default
+        is the VM's node, or the node that receives the request.
+      - A backup is always taken by the node that hosts the VM.
     type: str
 notes:
-  - Needs Blixard 0.10.0 or later.
+  - Requires Blixard 0.10.0 or later.
 """
 
     VMS = r"""
 options:
   labels:
-    description: The VMs that have all of these labels.
+    description: Select the VMs that have all of these labels.
     type: dict
   all:
-    description: All VMs that the caller may see.
+    description: Select all VMs that the caller is authorized to see.
     type: bool
 """

@@ -11,27 +11,29 @@ class ModuleDocFragment:
     DOCUMENTATION = r"""
 options:
   tenant:
-    description: The tenant that the new VM belongs to, as O(blixard.core.blixard_vm#module:tenant).
+    description: Tenant of the new VM. See O(blixard.core.blixard_vm#module:tenant).
     type: str
   vcpus:
-    description: Number of virtual CPUs, instead of the original's.
+    description: Number of virtual CPUs. Overrides the value of the original machine.
     type: int
   memory:
-    description: Memory, such as V(2GiB), instead of the original's.
+    description: Memory size, such as V(2GiB). Overrides the value of the original machine.
     type: str
   disk:
     description: A larger size for the root disk, such as V(20GiB).
     type: str
   networks:
-    description: The networks of its cards, one for each or one for all.
+    description: >-
+      Networks for the VM's network interfaces. Give one network per interface, or a single network
+      for all interfaces.
     type: list
     elements: str
   start:
-    description: Start the new VM. One that exists already is left as it is.
+    description: Start the new VM. An existing VM is not changed.
     type: bool
     default: false
   wait:
-    description: Wait until the new VM is defined on its node, or with O(start) until it runs.
+    description: Wait until the new VM is defined on its node or, with O(start), until the VM is running.
     type: bool
     default: true
   wait_timeout:

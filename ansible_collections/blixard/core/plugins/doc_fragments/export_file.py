@@ -12,12 +12,14 @@ class ModuleDocFragment:
 options:
   dest:
     description:
-      - The file to write, on the machine where the call is made, see O(transport). Its directory must exist.
-      - It is verified by its checksum, gets mode 0600, and replaces an older file atomically.
+      - Path of the file to write, on the host that calls the API (see O(transport)). The directory
+        must exist.
+      - The file is verified by its checksum, gets mode 0600, and atomically replaces an existing
+        file.
     type: path
     required: true
   force:
-    description: With V(false), an existing file is left as it is.
+    description: If V(false), an existing file is not overwritten.
     type: bool
     default: true
 """

@@ -1,24 +1,25 @@
 ---
 DOCUMENTATION:
   name: rolling_forecast
-  short_description: Say what a rolling run would move
+  short_description: Describe the migrations that a rolling run would perform
   version_added: 0.8.0
   author: Blixard contributors (!UNKNOWN)
   description:
-    - Returns a text with the reasons for each host and the way of each VM, then moves, bytes and expected
-      time for each choice of which VMs return.
-    - It is made for the role P(blixard.core.rolling_migration#role).
+    - Returns a text that lists why each host needs maintenance and how each VM would migrate. The
+      text ends with the number of migrations, the bytes and the estimated time for each choice of
+      VMs to migrate back.
+    - This filter is intended for the role P(blixard.core.rolling_migration#role).
   positional: _input, order
   options:
     _input:
       description:
-        - The hosts as P(blixard.core.rolling_turns#filter) takes them, each also with C(why), C(packages),
-          C(plan) and C(homes).
+        - The hosts in the input format of P(blixard.core.rolling_turns#filter), each with the
+          additional keys C(why), C(packages), C(plan) and C(homes).
       type: list
       elements: dict
       required: true
     order:
-      description: What P(blixard.core.rolling_turns#filter) has returned.
+      description: The result of P(blixard.core.rolling_turns#filter).
       type: list
       elements: list
       required: true
@@ -30,5 +31,5 @@ EXAMPLES: |
 
 RETURN:
   _value:
-    description: Several lines.
+    description: A multi-line text.
     type: str

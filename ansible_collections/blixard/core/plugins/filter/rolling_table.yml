@@ -1,15 +1,15 @@
 ---
 DOCUMENTATION:
   name: rolling_table
-  short_description: Say what a rolling run has done
+  short_description: Summarize the results of a rolling run
   version_added: 0.8.0
   author: Blixard contributors (!UNKNOWN)
   description:
-    - Returns a table with a line for each host.
-    - It is made for the role P(blixard.core.rolling_migration#role).
+    - Returns a table with one row per host.
+    - This filter is intended for the role P(blixard.core.rolling_migration#role).
   options:
     _input:
-      description: What became of each host, as the role writes it into C(blixard_report).
+      description: The result of each host, as the role writes it to C(blixard_report).
       type: list
       elements: dict
       required: true
@@ -21,5 +21,5 @@ EXAMPLES: |
 
 RETURN:
   _value:
-    description: Several lines.
+    description: A multi-line text.
     type: str

@@ -1,13 +1,13 @@
 ---
 DOCUMENTATION:
   name: rolling_turns
-  short_description: Put the hosts of a rolling run in order
+  short_description: Divide the hosts of a rolling run into ordered batches
   version_added: 0.8.0
   author: Blixard contributors (!UNKNOWN)
   description:
-    - Returns lists of hosts that can be out of the cluster at the same time, in the order to take them.
-    - Hosts that an earlier run has left half-way come first, the node that leads comes last.
-    - It is made for the role P(blixard.core.rolling_migration#role).
+    - Returns batches of hosts that can be down at the same time, in processing order.
+    - Hosts that an earlier run left unfinished come first, and the leader comes last.
+    - This filter is intended for the role P(blixard.core.rolling_migration#role).
   positional: _input, seen
   options:
     _input:
@@ -16,15 +16,15 @@ DOCUMENTATION:
       elements: dict
       required: true
     seen:
-      description: What M(blixard.core.blixard_node_info) has returned.
+      description: The result of M(blixard.core.blixard_node_info).
       type: dict
       required: true
     at_once:
-      description: So many hosts at most.
+      description: Maximum number of hosts in a batch.
       type: int
       default: 1
     without_majority:
-      description: As many voters at a time as there are hosts, though the cluster then can decide nothing.
+      description: Do not limit the number of voters in a batch, even if the cluster then loses quorum.
       type: bool
       default: false
 
@@ -35,6 +35,6 @@ EXAMPLES: |
 
 RETURN:
   _value:
-    description: Lists of hosts.
+    description: The batches, each a list of hosts.
     type: list
     elements: list

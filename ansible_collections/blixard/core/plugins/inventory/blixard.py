@@ -6,27 +6,31 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 name: blixard
-short_description: VMs and nodes of a Blixard cluster as hosts
+short_description: Use the VMs and nodes of a Blixard cluster as inventory hosts
 version_added: "0.6.0"
 description:
-  - Has each VM as a host, by one call of the API. The inventory file's name ends in C(blixard.yml) or
-    C(blixard.yaml).
-  - Every VM has the variable C(blixard), the VM as M(blixard.core.blixard_vm_info) returns it, and
-    C(ansible_host), its first address. VMs that have none yet, and those on the network C(user) alone, which takes
-    no connections, are without C(ansible_host).
-  - Options may be templates, which can use lookups and extra variables. One that comes out empty counts as not set.
-  - A relative O(ca_file), and the relative directory of a file cache, are relative to the inventory file.
+  - Adds each VM as a host, using one API call. The name of the inventory file must end in
+    C(blixard.yml) or C(blixard.yaml).
+  - Every VM has the variable C(blixard), which holds the VM as returned by
+    M(blixard.core.blixard_vm_info). C(ansible_host) is the VM's first address. It is not set for a
+    VM that has no address yet, or that is only on the network C(user), which accepts no inbound
+    connections.
+  - Options can be templates that use lookups and extra variables. An option whose template gives an
+    empty result is treated as not set.
+  - A relative O(ca_file), and the relative directory of a file cache, are relative to the inventory
+    file.
   - An unknown option is an error, because a misspelt filter would select every VM.
-  - A VM is left out, with a warning, if its host name is V(localhost), the name of a group such as V(all), or the name
-    of a node in the inventory. Use O(hostnames) to give such a VM another host name.
+  - A VM is left out, with a warning, if its host name is V(localhost), the name of a group such as
+    V(all), or the name of a node in the inventory. Use O(hostnames) to give such a VM another host
+    name.
 options:
   plugin:
-    description: Says that the file is for this plugin.
+    description: Marks the file as a source for this plugin.
     type: str
     required: true
     choices: [blixard.core.blixard]
   endpoint:
-    description: Where the API listens, in order of preference, as for the modules.
+    description: API endpoints in order of preference, in the same format as for the modules.
     type: list
     elements: str
     default:
@@ -39,28 +43,28 @@ options:
     env:
       - name: BLIXARD_TOKEN
   ca_file:
-    description: PEM file with the authority of the cluster's certificates.
+    description: PEM file with the cluster's CA certificate.
     type: str
     env:
       - name: BLIXARD_CA_FILE
   caller:
-    description: What the caller calls itself in the cluster's audit log.
+    description: Caller name to record in the cluster's audit log.
     type: str
     env:
       - name: BLIXARD_CALLER
   timeout:
-    description: Seconds for the call, repeated attempts included.
+    description: Timeout in seconds for the API call, including retries.
     type: float
     default: 30.0
   retries:
-    description: How often to try again after all endpoints were unavailable.
+    description: Number of retries after all endpoints were unavailable.
     type: int
     default: 5
   node:
     description: Only VMs on this node.
     type: str
   labels:
-    description: Only VMs that carry all these labels.
+    description: Only VMs that have all of these labels.
     type: dict
     default: {}
   tenant:
@@ -90,47 +94,51 @@ options:
     version_added: "0.11.0"
   include:
     description:
-      - What becomes a host.
-      - With V(nodes), the cluster's own machines are in the group C(blixard), on which the playbooks of this
-        collection run, and the VMs are in C(blixard_vms). This needs a token without tenants.
-      - A node has the variable C(blixard_node), as M(blixard.core.blixard_node_info) returns it. Its C(ansible_host)
-        is the address at which the other members reach it, unless an earlier inventory source has set one.
+      - The kinds of resource to add as hosts.
+      - With V(nodes), the cluster's nodes are in the group C(blixard), which the playbooks of this
+        collection target, and the VMs are in C(blixard_vms). This requires a token that is not
+        limited to tenants.
+      - A node has the variable C(blixard_node), as returned by M(blixard.core.blixard_node_info).
+        Its C(ansible_host) is the address that the other nodes use to reach it, unless an earlier
+        inventory source has set the variable.
     type: list
     elements: str
     choices: [vms, nodes]
     default: [vms]
     version_added: "0.9.0"
   node_compose:
-    description: Like O(compose), which applies to VMs only, for nodes.
+    description: Equivalent of O(compose) for nodes. O(compose) applies only to VMs.
     type: dict
     default: {}
     version_added: "0.9.0"
   node_groups:
-    description: Like O(groups), which applies to VMs only, for nodes.
+    description: Equivalent of O(groups) for nodes. O(groups) applies only to VMs.
     type: dict
     default: {}
     version_added: "0.9.0"
   node_keyed_groups:
-    description: Like O(keyed_groups), which applies to VMs only, for nodes.
+    description: Equivalent of O(keyed_groups) for nodes. O(keyed_groups) applies only to VMs.
     type: list
     elements: dict
     default: []
     version_added: "0.9.0"
   guest_connection:
     description:
-      - Which VMs are reached by P(blixard.core.guest#connection). V(without_address) are those that have no
-        C(ansible_host).
-      - They also get O(endpoint) and O(ca_file), if the inventory file sets them. The token is never put into host
-        variables; give it to the connection in E(BLIXARD_TOKEN) or C(ansible_blixard_token).
+      - Which VMs use the P(blixard.core.guest#connection) connection. V(without_address) selects
+        the VMs that have no C(ansible_host).
+      - These VMs also get O(endpoint) and O(ca_file), if the inventory file sets them. The token is
+        never stored in host variables. Pass it to the connection in E(BLIXARD_TOKEN) or
+        C(ansible_blixard_token).
     type: str
     choices: [never, without_address, always]
     default: never
     version_added: "0.9.0"
   cache_stale_timeout:
     description:
-      - For how many seconds after O(cache_timeout) the cache is still used, with a warning, if the cluster does not
-        answer. V(0) turns this off. It needs O(cache=true) and a O(cache_plugin) that outlives the run.
-      - An expired cache is not used if the cluster refuses the call, nor with C(--flush-cache) or
+      - Seconds after O(cache_timeout) during which the expired cache is still used, with a warning,
+        if the cluster is unreachable. V(0) disables this fallback. Requires O(cache=true) and a
+        persistent O(cache_plugin).
+      - An expired cache is not used if the cluster rejects the call, or with C(--flush-cache) or
         C(refresh_inventory).
     type: int
     default: 86400
@@ -143,11 +151,11 @@ author:
 """
 
 EXAMPLES = r"""
-# Everything, from this host's own daemon.
+# All VMs, from the local daemon.
 plugin: blixard.core.blixard
 
 ---
-# The VMs of production that run, in groups as tier_web and on_node1.
+# The production VMs, in groups such as running, tier_web and on_node1.
 plugin: blixard.core.blixard
 endpoint: [https://node1.example:8001, https://node2.example:8001]
 ca_file: /etc/blixard/ca.pem
@@ -174,7 +182,7 @@ hostnames:
   - blixard.spec.name ~ '.acme.example'
 
 ---
-# The nodes too, and a cache that stands in for a day when the cluster does not answer.
+# VMs and nodes, with a cache that is used for up to a day if the cluster is unreachable.
 plugin: blixard.core.blixard
 endpoint: https://node1.example:8001
 token: "{{ lookup('ansible.builtin.env', 'PRODUCTION_TOKEN') }}"
@@ -284,8 +292,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
             if not kept or error.code not in AWAY:
                 raise
             self.display.warning(
-                f"blixard: using the cached inventory, {timedelta(seconds=round(age))} old, "
-                f"because the cluster does not answer: {error}"
+                f"blixard: using the cached inventory, {timedelta(seconds=round(age))} old, because the cluster is unreachable: {error}"
             )
             return kept
         return seen

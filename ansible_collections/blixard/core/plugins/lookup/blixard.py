@@ -9,14 +9,15 @@ name: blixard
 short_description: Read VMs, nodes, images and volumes of a Blixard cluster
 version_added: "0.9.0"
 description:
-  - Asks the API from the controller, with one call for each term.
+  - Queries the API from the controller, with one call per term.
 options:
   _terms:
     description:
-      - V(vms), V(nodes), V(images) or V(volumes) for all of a kind. Use C(query) for these, to get a list however
-        many there are.
-      - V(vm/NAME), V(node/NAME), V(volume/NAME) or V(image/NAME:VERSION) for one. V(image/NAME) is the newest version.
-      - V(cluster) for the cluster's status.
+      - V(vms), V(nodes), V(images) or V(volumes) returns all resources of that kind. Use C(query)
+        with these terms to always get a list.
+      - V(vm/NAME), V(node/NAME), V(volume/NAME) or V(image/NAME:VERSION) returns one resource.
+        V(image/NAME) returns the newest version.
+      - V(cluster) returns the cluster status.
     type: list
     elements: str
     required: true
@@ -24,7 +25,7 @@ options:
     description: Only the V(vms) or V(volumes) on this node.
     type: str
   labels:
-    description: Only the V(vms) or V(nodes) that carry all these labels.
+    description: Only the V(vms) or V(nodes) that have all of these labels.
     type: dict
     default: {}
   tenant:
@@ -32,12 +33,12 @@ options:
     type: str
     version_added: "0.11.0"
   on_missing:
-    description: What to do with a term that names something that does not exist.
+    description: How to handle a term that names a nonexistent resource.
     type: str
     choices: [error, skip]
     default: error
   endpoint:
-    description: Where the API listens, in order of preference, as for the modules.
+    description: API endpoints in order of preference, in the same format as for the modules.
     type: list
     elements: str
     default:
@@ -50,21 +51,21 @@ options:
     env:
       - name: BLIXARD_TOKEN
   ca_file:
-    description: PEM file with the authority of the cluster's certificates.
+    description: PEM file with the cluster's CA certificate.
     type: str
     env:
       - name: BLIXARD_CA_FILE
   caller:
-    description: What the caller calls itself in the cluster's audit log.
+    description: Caller name to record in the cluster's audit log.
     type: str
     env:
       - name: BLIXARD_CALLER
   timeout:
-    description: Seconds for one call, repeated attempts included.
+    description: Timeout in seconds for one API call, including retries.
     type: float
     default: 30.0
   retries:
-    description: How often to try again after all endpoints were unavailable.
+    description: Number of retries after all endpoints were unavailable.
     type: int
     default: 5
 author:
@@ -79,7 +80,7 @@ EXAMPLES = r"""
     msg: "{{ item.spec.name }} is on {{ item.node }}"
   loop: "{{ query('blixard.core.blixard', 'vms', labels={'tier': 'web'}) }}"
 
-- name: Show which node leads
+- name: Show the leader
   ansible.builtin.debug:
     msg: "{{ lookup('blixard.core.blixard', 'cluster').leader }}"
 
@@ -91,7 +92,7 @@ EXAMPLES = r"""
 
 RETURN = r"""
 _raw:
-  description: What the terms name, in their order, with the fields that the API gives it.
+  description: The requested resources in the order of the terms, with the fields that the API returns.
   type: list
   elements: dict
 """
@@ -124,7 +125,7 @@ class LookupModule(LookupBase):
         if unknown := sorted(kwargs.keys() - self.option_definitions.keys()):
             raise AnsibleLookupError(f"blixard: unknown option {', '.join(unknown)}")
         if not terms:
-            raise AnsibleLookupError(f"blixard: name what to look up: {TERMS}")
+            raise AnsibleLookupError(f"blixard: a lookup term is required: {TERMS}")
         found = []
         for term in terms:
             try:

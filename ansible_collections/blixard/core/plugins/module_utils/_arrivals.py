@@ -65,7 +65,7 @@ def _domain(client: Client, name: str) -> dict | None:
 def _discard(client: Client, name: str, check_mode: bool) -> dict:
     domain = _domain(client, name)
     if domain and not domain["left_over"]:
-        message = f"{name} was not made by Blixard, and is not removed by it: use virsh undefine"
+        message = f"{name} was not created by Blixard, so Blixard does not remove it: use virsh undefine"
         raise ApiError("failed_precondition", message, field="domain")
     if domain and not check_mode:
         client.call("VmService/DiscardForeignDomain", {"domain": name})
@@ -86,7 +86,7 @@ def _once(client: Client, params: dict, check_mode: bool, source: dict, make: Ca
     name = params["name"]
     vm = find(client, name)
     if vm is not None:
-        return {"changed": False, "vm": vm, "msg": f"vm {name} exists already"}
+        return {"changed": False, "vm": vm, "msg": f"vm {name} already exists"}
     with naming({"spec.name": "name"}):
         reply = make()
     result = change(f"vm {name}", None, dict(source, start=params["start"], **_sizes(params)), check_mode)

@@ -47,11 +47,11 @@ def info(client: Client, params: dict) -> dict:
     result["msg"] = counted(result["matched"], "record")
     if result["matched"] > params["limit"]:
         result["msg"] += f", of which the newest {params['limit']} are returned"
-    result["warnings"] = [f"no answer from {node}: calls that it denied are missing" for node in result["unread_nodes"]]
+    result["warnings"] = [f"node {node} did not respond, so the calls that it denied are missing" for node in result["unread_nodes"]]
     if params["verify"]:
         result["chains"] = client.call("AuditService/VerifyAudit", {}, max(client.timeout, SILENCE_SECONDS))["chains"]
         for chain in result["chains"]:
             if chain["problem"]:
-                message = f"the audit log is broken: {chain['name']}: {chain['problem']}"
+                message = f"audit log verification failed: {chain['name']}: {chain['problem']}"
                 raise ApiError("failed_precondition", message).after(result)
     return result

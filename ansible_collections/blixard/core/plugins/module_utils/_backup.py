@@ -77,17 +77,17 @@ def _an_earlier_task_may_fix(client: Client, params: dict, error: ApiError) -> b
 def _assumed(params: dict, missing: str) -> dict:
     """Return the check mode result of a task whose VM, backup or store does not exist yet."""
     selected = params["name"] or ",".join(f"{key}={value}" for key, value in (params["labels"] or {}).items()) or "all"
-    result = {"warnings": [f"{missing}. Check mode takes it that a task before this one brings that"]}
+    result = {"warnings": [f"{missing}. Check mode assumes that an earlier task creates it"]}
     if params["state"] == "verified":
         return dict(result, changed=False, backups=[], failures={}, msg="no backup to verify yet")
     if params["state"] == "present":
-        shown = diff("backups", None, lines([{"name": selected, "id": "a new one"}]))
+        shown = diff("backups", None, lines([{"name": selected, "id": "(new backup)"}]))
         taken = [params["name"]] if params["name"] else []
         msg = f"backups of {selected} would be taken"
         return dict(result, changed=True, backups=[], taken=taken, failures={}, diff=shown, msg=msg)
     kind = "volume" if params["state"] == "disk_restored" else "vm"
     subject = f"{kind} {params['new_volume'] or params['new_name'] or selected}"
-    result.update({kind: None, "diff": diff(subject, None, {"data": f"as in the newest backup of {selected}"})})
+    result.update({kind: None, "diff": diff(subject, None, {"data": f"from the newest backup of {selected}"})})
     return dict(result, changed=True, restored="", msg=f"{subject} would be restored")
 
 
@@ -130,7 +130,7 @@ def _take(client: Client, params: dict, check_mode: bool) -> dict:
     done = {name: outcome for name, outcome in outcomes.items() if name not in failed}
     taken = [name for name, outcome in done.items() if outcome["new"]]
     before = [outcome["backup"] for outcome in done.values() if not outcome["new"]]
-    after = [outcome["backup"] or {"name": name, "id": "a new one"} for name, outcome in done.items()]
+    after = [outcome["backup"] or {"name": name, "id": "(new backup)"} for name, outcome in done.items()]
     msg = f"{counted(len(taken), 'backup')} {'would be taken' if check_mode else 'taken'}"
     result = {
         "changed": bool(taken),
@@ -138,7 +138,7 @@ def _take(client: Client, params: dict, check_mode: bool) -> dict:
         "taken": taken,
         "failures": {name: error.for_task() for name, error in failed.items()},
         "diff": diff("backups", lines(before), lines(after)),
-        "msg": msg + (f", {len(before)} new enough" if before else ""),
+        "msg": msg + (f", {len(before)} recent enough" if before else ""),
         "warnings": [f"{name}: {text}" for name, outcome in done.items() for text in outcome["warnings"]],
     }
     if not vms:
@@ -147,8 +147,9 @@ def _take(client: Client, params: dict, check_mode: bool) -> dict:
         return _assumed(params, next(iter(failed.values())).for_task())
     if len(vms) > 1 and failed:
         reasons = "; ".join(f"{name}: {text}" for name, text in result["failures"].items())
-        code = next(iter(failed.values())).code
-        raise ApiError(code, f"{len(failed)} of {len(vms)} VMs have no backup. {reasons}").after(result)
+        first = next(iter(failed.values()))
+        message = f"the backup of {len(failed)} of {len(vms)} VMs failed. {reasons}"
+        raise ApiError(first.code, message, reason=first.reason).after(result)
     for error in failed.values():
         raise error.after(result)
     return result
@@ -158,7 +159,7 @@ def _chosen(client: Client, params: dict) -> list:
     if params["name"]:
         return [client.call("VmService/GetVmStatus", {"name": params["name"]})["vm"]]
     if not params["labels"] and not params["all"]:
-        raise ApiError("invalid_argument", "missing: which VMs, by name, labels or all", field="name")
+        raise ApiError("invalid_argument", "select the VMs with name, labels or all", field="name")
     vms = client.call("VmService/ListVms", {"labels": text_map("labels", params["labels"])})["vms"]
     return [vm for vm in vms if vm["status"]["state"] != "deleting"]
 
@@ -230,7 +231,7 @@ def _delete(client: Client, params: dict, check_mode: bool) -> dict:
 def _verify(client: Client, params: dict, check_mode: bool) -> dict:
     """Verify backups. Verification is read-only, so it also runs in check mode."""
     if not (params["name"] or params["backup"] or params["all"]):
-        raise ApiError("invalid_argument", "missing: which backups, by name, backup or all", field="name")
+        raise ApiError("invalid_argument", "select the backups with name, backup or all", field="name")
     request = dict(_place(params), name=params["name"] or "", backups=params["backup"] or [])
     verdicts = client.stream(
         "VmService/VerifyVmBackups", request, lambda items: [item for item in items if item["backup"]], SILENCE_SECONDS
@@ -243,19 +244,19 @@ def _verify(client: Client, params: dict, check_mode: bool) -> dict:
         raise ApiError("not_found", "there is no backup to verify").after(result)
     if failures:
         reasons = "; ".join(f"{key}: {problem}" for key, problem in failures.items())
-        raise ApiError("failed_precondition", f"{len(failures)} of {len(verdicts)} not whole. {reasons}").after(result)
-    return dict(result, msg=f"{counted(len(verdicts), 'backup')} whole")
+        raise ApiError("failed_precondition", f"{len(failures)} of {len(verdicts)} backups failed verification. {reasons}").after(result)
+    return dict(result, msg=f"{counted(len(verdicts), 'backup')} verified")
 
 
 def _restore(client: Client, params: dict, check_mode: bool) -> dict:
     backup, name = _one_backup(params), params["new_name"] or params["name"]
     old = find(client, name)
     if params["host_is_off"] and not params["replace"]:
-        raise ApiError("invalid_argument", "needs replace: it is about the host of the VM to replace", field="host_is_off")
+        raise ApiError("invalid_argument", "requires replace, because it refers to the host of the VM that is replaced", field="host_is_off")
     if old is not None and not params["replace"]:
-        return {"changed": False, "vm": old, "msg": f"vm {name} exists already, and is left as it is"}
+        return {"changed": False, "vm": old, "msg": f"vm {name} already exists and was not changed"}
     if old is not None and params["host_is_off"] and old["node"] != params["from_node"]:
-        return {"changed": False, "vm": old, "msg": f"vm {name} is on {old['node']}, and is left as it is"}
+        return {"changed": False, "vm": old, "msg": f"vm {name} is on {old['node']} and was not changed"}
     request = dict(_place(params), backup=backup, networks=params["networks"] or [], dry_run=check_mode)
     if params["host_is_off"] or params["from_node"]:
         request.update(host_is_off=params["host_is_off"], from_node=params["from_node"])
@@ -272,16 +273,16 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
             raise
         listing = dict(_place(params), name=params["name"])
         chosen = backup or _default_backup(client.call("VmService/ListVmBackups", listing))
-        warning = f"vm {name}: {error.for_task()}. Check mode takes it that a task before this one stops it"
-        last = {"vm": old, "backup": chosen or "the newest", "warnings": [warning]}
+        warning = f"vm {name}: {error.for_task()}. Check mode assumes that an earlier task stops the VM"
+        last = {"vm": old, "backup": chosen or "(newest)", "warnings": [warning]}
     result = {
         "changed": True,
         "vm": last["vm"],
         "restored": last["backup"],
         "diff": diff(
             f"vm {name}",
-            old and {"disks": "as they are", "labels": old["spec"]["labels"]},
-            {"disks": f"as in backup {last['backup']}", "labels": last["vm"]["spec"]["labels"]},
+            old and {"disks": "current", "labels": old["spec"]["labels"]},
+            {"disks": f"from backup {last['backup']}", "labels": last["vm"]["spec"]["labels"]},
         ),
         "msg": f"vm {name} {'would be restored' if check_mode else 'restored'} from backup {last['backup']}",
         "warnings": last["warnings"],
@@ -298,7 +299,7 @@ def _restore_disk(client: Client, params: dict, check_mode: bool) -> dict:
     backup, name = _one_backup(params), params["new_volume"]
     try:
         volume = client.call("VolumeService/GetVolume", {"name": name})["volume"]
-        return {"changed": False, "volume": volume, "msg": f"volume {name} exists already, and is left as it is"}
+        return {"changed": False, "volume": volume, "msg": f"volume {name} already exists and was not changed"}
     except ApiError as error:
         if error.code != "not_found":
             raise
@@ -319,7 +320,7 @@ def _restore_disk(client: Client, params: dict, check_mode: bool) -> dict:
 def _one_backup(params: dict) -> str:
     ids = params["backup"] or [""]
     if len(ids) > 1:
-        raise ApiError("invalid_argument", "a restore takes one backup", field="backup")
+        raise ApiError("invalid_argument", "a restore accepts only one backup", field="backup")
     return ids[0]
 
 
@@ -329,7 +330,7 @@ def _init(client: Client, params: dict, check_mode: bool) -> dict:
         found = [candidate for candidate in stores if params["store"] in (None, candidate["name"])]
         if len(found) != 1:
             names = ", ".join(candidate["name"] for candidate in stores) or "none"
-            raise ApiError("not_found", f"name one of the node's backup.stores: {names}", field="store")
+            raise ApiError("not_found", f"must be one of the node's backup.stores: {names}", field="store")
         store, changed = found[0], not found[0]["id"]
     else:
         reply = client.call("VmService/InitVmBackupStore", _place(params))

@@ -76,7 +76,7 @@ def _given(params: dict) -> dict:
 def _time(text: str) -> str:
     """Reject a time that YAML parsed as a number. 14:30 becomes 870 and 0230 becomes 152, so the original is lost."""
     if text.isdecimal() and int(text) > 23:
-        message = f'{text} is a number, which is what YAML makes of a time without quotes: write it like "14:30"'
+        message = f"{text} is a number, probably because YAML parsed an unquoted time: quote the time, as in \"14:30\""
         raise ApiError("invalid_argument", message, field="at")
     return text
 
@@ -88,7 +88,7 @@ def _shown(schedule: dict | None) -> dict | None:
 def _prune(client: Client, params: dict, check_mode: bool) -> dict:
     for option in FIELDS:
         if params[option] is not None:
-            message = "has no effect with state=pruned: set it in a task before this one"
+            message = "has no effect with state=pruned: set it in an earlier task"
             raise ApiError("invalid_argument", message, field=option)
     request = {"name": params["name"], "node": params["node"] or "", "dry_run": check_mode}
     try:

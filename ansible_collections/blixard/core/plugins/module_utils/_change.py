@@ -18,7 +18,7 @@ def diff(subject: str, before: Mapping | str | None, after: Mapping | str | None
 def change(subject: str, before: Mapping | str | None, after: Mapping | str | None, check_mode: bool) -> dict:
     """Return ``changed``, ``diff`` and ``msg`` for a task that changes `subject` from `before` to `after`."""
     if before == after:
-        done = "is already absent" if after is None else "is already as wanted"
+        done = "is already absent" if after is None else "is already up to date"
     else:
         done = "created" if before is None else "removed" if after is None else "updated"
         done = "would be " + done if check_mode else done

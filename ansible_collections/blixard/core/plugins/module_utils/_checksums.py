@@ -39,7 +39,7 @@ def resolved(params):
         return params
     if is_url(text):
         if not params["url"] and params["state"] == "present":
-            raise _invalid(option, "a list at an address goes with url; else give its text")
+            raise _invalid(option, "the URL of a checksum list requires the option url; otherwise pass the content of the list")
         return dict(params, sha256=None, checksum=text)
     if "\0" not in text and os.path.isfile(text):
         text = _read(text, option)
@@ -57,27 +57,26 @@ def parse(text, file_name, field):
     if not entries:
         raise _invalid(
             field,
-            "{0!r} is no file, and holds no checksum: 64 hexadecimal digits (SHA-256) or 128 (SHA-512), "
-            "by themselves, after sha256: or sha512:, or in lines as of SHA256SUMS".format(text.strip()[:40]),
+            "{0!r} is not a file and contains no checksum: expected 64 hexadecimal digits (SHA-256) or 128 (SHA-512), with an optional sha256: or sha512: prefix, or lines in SHA256SUMS format".format(text.strip()[:40]),
         )
     names = {entry[0] for entry in entries}
     if len(names) > 1:
         entries = [entry for entry in entries if entry[0] == file_name]
     if not entries:
-        message = "the list has checksums of {0} files, and none is {1!r}: give its line alone"
+        message = "the list has checksums of {0} files, but not of {1!r}: pass only the line of your file"
         raise _invalid(field, message.format(len(names), file_name))
     for dummy, algorithm, digits in entries:
         if len(digits) not in _BY_LENGTH or algorithm not in ("", _BY_LENGTH[len(digits)]):
-            message = "{0} hexadecimal digits are no {1}: SHA-256 has 64, SHA-512 has 128"
+            message = "{0} hexadecimal digits are not a valid {1}: SHA-256 has 64, SHA-512 has 128"
             raise _invalid(field, message.format(len(digits), algorithm or "checksum"))
     for length in (64, 128):
         found = {entry[2] for entry in entries if len(entry[2]) == length}
         if len(found) > 1:
-            raise _invalid(field, "there are {0} checksums for the file: give one".format(len(found)))
+            raise _invalid(field, "there are {0} different checksums for the file: pass only one".format(len(found)))
         if found:
             return found.pop()
     weak = _BY_LENGTH[len(entries[0][2])].upper()
-    raise _invalid(field, "that is {0}, which is not taken: give the SHA-256 or the SHA-512".format(weak))
+    raise _invalid(field, "{0} checksums are not supported: use SHA-256 or SHA-512".format(weak))
 
 
 def _entry(line):
@@ -96,7 +95,7 @@ def _read(path, field):
     except OSError as error:
         raise _invalid(field, "cannot read {0}: {1}".format(path, error.strerror)) from error
     if len(data) > TEXT_BYTES_MAX:
-        raise _invalid(field, "{0} is too long for a list of checksums".format(path))
+        raise _invalid(field, "{0} is too large to be a checksum list".format(path))
     return data.decode("utf-16" if data.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8", "replace")
 
 

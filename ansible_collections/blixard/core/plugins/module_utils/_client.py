@@ -192,7 +192,7 @@ class Client:
             if not error.endpoint:  # a local error, so the connection's state is unknown
                 self._drop(endpoint)
             elif error.code == "unauthenticated" and not self._token:
-                error.message += "; give token or BLIXARD_TOKEN"
+                error.message += "; set token or BLIXARD_TOKEN"
             raise
         except socket.timeout as error:
             self._drop(endpoint)
@@ -263,7 +263,7 @@ def _unrepeated(attempt):
             raise
         except (OSError, http.client.HTTPException) as error:
             connection.close()
-            message = "{0}; the request may have been carried out".format(lost(error, endpoint))
+            message = "{0}; the request may have been executed".format(lost(error, endpoint))
             raise ApiError("unavailable", message, endpoint=endpoint) from error
 
     return single
@@ -273,7 +273,7 @@ def _checked_token(token):
     token = (token or "").strip()
     # http.client would quote the invalid header, including the secret, in its exception.
     if any(not 0x21 <= ord(char) <= 0x7E for char in token):
-        message = "contains a blank, a control or a non-ASCII character"
+        message = "contains a space, a control character or a non-ASCII character"
         raise ApiError("invalid_argument", message, field="token")
     return token
 
@@ -351,6 +351,7 @@ def _summary(errors):
         endpoint=", ".join(error.endpoint for error in errors),
         elsewhere=True,
         transient=any(error.transient for error in errors),
+        reason=errors[-1].reason if len({error.reason for error in errors}) == 1 else "",
     )
 
 

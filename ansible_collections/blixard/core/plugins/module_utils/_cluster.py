@@ -88,7 +88,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
             _balance(client, params, check_mode, result)
     except ApiError as error:
         raise error.after(result)
-    return dict(result, msg=result["msg"] or "the cluster is already as wanted")
+    return dict(result, msg=result["msg"] or "the cluster is already up to date")
 
 
 def _set_rules(client: Client, group: str, given: dict, check_mode: bool, result: dict) -> None:
@@ -118,12 +118,12 @@ def _balance(client: Client, params: dict, check_mode: bool, result: dict) -> No
     operation = reply["operation"]
     result["warnings"] += reply["warnings"]
     if reply["changed"]:
-        moves = [f"{step['name']} moves to {step['target']}: {step['reason']}\n" for step in operation["steps"]]
-        done = "would move" if check_mode else "moved" if params["wait"] else "will move"
+        moves = [f"{step['name']} migrates to {step['target']}: {step['reason']}\n" for step in operation["steps"]]
+        done = "would migrate" if check_mode else "migrated" if params["wait"] else "will migrate"
         message = f"{counted(len(moves), 'VM')} {done}"
         _add(result, {"changed": True, "diff": {"prepared": "".join(moves)}, "msg": message})
     elif operation:
-        _say(result, f"operation {operation['id']} was already balancing the cluster")
+        _say(result, f"operation {operation['id']} was already rebalancing the cluster")
     if operation and params["wait"] and not check_mode:
         operation = completed(client, operation, params["wait_timeout"])
     result["operation"] = operation

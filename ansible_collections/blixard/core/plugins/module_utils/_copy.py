@@ -40,7 +40,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     """
     mode = _mode(params["mode"])
     if params["src"] is None and params["content"] is None:
-        raise ApiError("invalid_argument", "give src or content", field="src")
+        raise ApiError("invalid_argument", "src or content is required", field="src")
     copy, in_guest = (_to_vm, "dest") if params["direction"] == "to_vm" else (_from_vm, "src")
     if not params[in_guest].startswith("/"):
         raise ApiError("invalid_argument", "a path in the guest must be absolute", field=in_guest)
@@ -62,7 +62,7 @@ def _to_vm(client: Client, params: dict, mode: int | None, check_mode: bool) -> 
         before = _in_guest(client, name, dest)
         after = _after(before, wanted._replace(mode=NEW_MODE), mode, params["force"])
         if after != before and not after.mode:  # the API would treat mode 0 as 0644
-            raise ApiError("invalid_argument", f"{dest} has mode 0000, which cannot be kept: give one", field="mode")
+            raise ApiError("invalid_argument", f"{dest} has mode 0000, which cannot be preserved: set a mode", field="mode")
         if after != before and not check_mode:
             after = put(client, name, source, dest, after.mode)
     return _result(f"{dest} in {name}", before, after, check_mode)

@@ -99,7 +99,7 @@ def vm(client: Client, params: dict, check_mode: bool) -> dict:
             raise
         if (error.code, error.field) != ("failed_precondition", "name"):
             return error.foreseen(dest)
-        warning = f"{error.message}. Check mode takes it that a task before this one sees to that"
+        warning = f"{error.message}. Check mode assumes that an earlier task resolves this"
         return {"changed": True, "msg": f"{dest} would be written", "warnings": [warning]}
     return _result(dest, before, after, check_mode)
 

@@ -28,6 +28,7 @@ class ApiError(Exception):
     :param endpoint: the endpoint that failed; empty for a local error.
     :param elsewhere: whether another endpoint may succeed.
     :param transient: whether a retry at the same endpoint may succeed.
+    :param reason: the daemon's machine-readable cause of the error; empty if it gave none.
     """
 
     def __init__(
@@ -39,6 +40,7 @@ class ApiError(Exception):
         endpoint="",
         elsewhere=False,
         transient=False,
+        reason="",
     ):
         super().__init__(message)
         self.code = code
@@ -49,6 +51,7 @@ class ApiError(Exception):
         self.endpoint = endpoint
         self.elsewhere = elsewhere
         self.transient = transient
+        self.reason = reason
         self.partial = {}
 
     def __str__(self):
@@ -71,10 +74,10 @@ class ApiError(Exception):
         """
         if self.code != "not_found" or not _BROUGHT.fullmatch(self.field):
             raise self
-        warning = "{0}: {1}. Check mode takes it that a task before this one brings that"
+        warning = "{0}: {1}. Check mode assumes that an earlier task creates it"
         return {
             "changed": True,
-            "msg": "{0} would be changed, once there is what it needs".format(subject),
+            "msg": "{0} would be changed once the resources that it needs exist".format(subject),
             "warnings": [warning.format(subject, self.for_task())],
         }
 
@@ -87,6 +90,8 @@ class ApiError(Exception):
             "retry_after": self.retry_after,
             "endpoint": self.endpoint,
         }
+        if self.reason:
+            error["reason"] = self.reason
         return dict(self.partial, failed=True, msg=self.for_task(), error=error)
 
 
@@ -113,7 +118,7 @@ def from_reply(status, payload, endpoint):
             transient=gone,
         )
     unavailable = body.get("code") == "unavailable"
-    too_often = body.get("code") == "resource_exhausted" and body.get("retry_after") is not None
+    rate_limited = body.get("code") == "resource_exhausted" and body.get("retry_after") is not None
     return ApiError(
         str(body.get("code", "internal")),
         str(body.get("message", "")),
@@ -121,7 +126,8 @@ def from_reply(status, payload, endpoint):
         retry_after=body.get("retry_after"),
         endpoint=endpoint,
         elsewhere=unavailable,
-        transient=unavailable or too_often,
+        transient=unavailable or rate_limited,
+        reason=str(body.get("reason") or ""),
     )
 
 
@@ -135,12 +141,11 @@ def from_unix(error, path, endpoint):
         return ApiError("unavailable", message, endpoint=endpoint, elsewhere=True)
     if isinstance(error, PermissionError):
         message = (
-            "user {0} may not open {1}: add the user to group blixard, "
-            "or run the task with become".format(_user(), path)
+            "user {0} has no permission to open {1}: add the user to group blixard, or run the task with become".format(_user(), path)
         )
         return ApiError("permission_denied", message, endpoint=endpoint, elsewhere=True)
     if isinstance(error, ConnectionRefusedError):
-        message = "nobody listens on {0}: blixardd is not running".format(path)
+        message = "connection to {0} refused: blixardd is not running".format(path)
         return ApiError("unavailable", message, endpoint=endpoint, elsewhere=True, transient=True)
     return lost(error, endpoint)
 
@@ -149,14 +154,13 @@ def from_tls(error, endpoint):
     """Return the ApiError for a failed or lost HTTPS connection."""
     if isinstance(error, ssl.SSLCertVerificationError):
         message = (
-            "the certificate of {0} is not trusted ({1}): give the cluster's CA with ca_file "
-            "or BLIXARD_CA_FILE".format(endpoint, error.verify_message)
+            "the certificate of {0} is not trusted ({1}): set ca_file or BLIXARD_CA_FILE to the cluster's CA certificate".format(endpoint, error.verify_message)
         )
         return ApiError("unauthenticated", message, endpoint=endpoint, elsewhere=True)
     if isinstance(error, socket.timeout):
-        return lost(TimeoutError(0, "it did not open in time"), endpoint)
+        return lost(TimeoutError(0, "timed out while connecting"), endpoint)
     if isinstance(error, socket.gaierror):
-        message = "the name in {0} is not known: {1}".format(endpoint, error.strerror)
+        message = "cannot resolve the host name in {0}: {1}".format(endpoint, error.strerror)
         return ApiError("unavailable", message, endpoint=endpoint, elsewhere=True)
     return lost(error, endpoint)
 

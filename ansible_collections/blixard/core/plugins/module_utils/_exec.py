@@ -26,7 +26,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     name = params["name"]
     command = ["/bin/sh", "-c", params["shell"]] if params["shell"] else params["argv"]
     if not command:
-        raise ApiError("invalid_argument", "give the program to run", field="argv")
+        raise ApiError("invalid_argument", "a program to run is required", field="argv")
     if params["exec_timeout"] < 1:
         raise ApiError("invalid_argument", "must be 1 or more", field="exec_timeout")
     environment = text_map("env", params["env"])
@@ -71,5 +71,5 @@ def _output(end: Finished) -> dict:
 
 def _ending(end: Finished) -> str:
     if end.truncated:
-        return "was killed because it printed too much"
+        return "was killed because its output exceeded the limit"
     return f"was killed by signal {end.signal}" if end.signal else f"exited with {end.rc}"

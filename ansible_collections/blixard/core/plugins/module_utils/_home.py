@@ -39,7 +39,7 @@ def bring(client, params, check_mode, result):
                 raise
     if why:
         result["away"] = why
-        result["msg"] += "; it is on {0}, since {1}".format(vm["node"], why)
+        result["msg"] += "; the VM stays on {0} because {1}".format(vm["node"], why)
         return
     result["changed"] = result["changed"] or moved["changed"]
     result["node"] = moved["node"]
@@ -72,11 +72,11 @@ def _kept_away(client, name, home):
         reason = " ({0})".format(node["reason"]) if node["reason"] else ""
         return "{0} is {1}{2}".format(home, node["state"], reason)
     if node["silent_since_ms"]:
-        return "{0} does not answer".format(home)
+        return "{0} is unreachable".format(home)
     for operation in client.call(LIST, {"running": True})["operations"]:
         steps = [step for step in operation["steps"] if step["name"] == name]
         if any(step["state"] in ("waiting", "running") for step in steps):
-            return "operation {0} ({1}) moves it".format(operation["id"], operation["kind"])
+            return "operation {0} ({1}) is migrating the VM".format(operation["id"], operation["kind"])
         if operation["name"] == name and operation["target"] != home:
-            return "operation {0} moves it to {1}".format(operation["id"], operation["target"])
+            return "operation {0} is migrating the VM to {1}".format(operation["id"], operation["target"])
     return ""

@@ -58,14 +58,14 @@ def read_endpoints(texts):
     :raises ApiError: invalid_argument with field ``endpoint``, if an address is invalid or none is left.
     """
     if not texts:
-        raise ApiError("invalid_argument", "at least one is needed", field="endpoint")
+        raise ApiError("invalid_argument", "at least one endpoint is required", field="endpoint")
     try:
         addresses = read_all(",".join(texts))
     except AddressError as error:
         raise ApiError("invalid_argument", str(error), field="endpoint") from None
     spoken = [Endpoint(address) for address in addresses if address.scheme in SPOKEN]
     if not spoken:
-        message = "{0} is for other clients: add one with {1}://".format(
+        message = "{0} is not supported by this collection: add an endpoint with {1}://".format(
             addresses[0], ":// or ".join(SPOKEN)
         )
         raise ApiError("invalid_argument", message, field="endpoint")
@@ -164,7 +164,7 @@ def _send_file(connection, path, size, offset):
         while left:
             data = source.read(min(CHUNK_BYTES, left))
             if not data:
-                message = "{0} became shorter while it was sent".format(path)
+                message = "{0} was truncated during the upload".format(path)
                 raise ApiError("failed_precondition", message, field="path")
             connection.send(data)
             left -= len(data)

@@ -31,7 +31,7 @@ def ensure(client, params, check_mode):
     params = resolved(params)
     for option in _LOGIN:
         if params[option] and not params["url"] and params["state"] == "present":
-            raise ApiError("invalid_argument", "it goes with url", field=option)
+            raise ApiError("invalid_argument", "requires the option url", field=option)
     if params["state"] == "absent":
         return _absent(client, params, check_mode)
     result = _present(client, params, check_mode)
@@ -85,7 +85,7 @@ def _as_recorded(client, params, check_mode):
     """Update an image for which no source is given. The image must exist."""
     image = _lookup(client, params)
     if image is None:
-        message = "there is no image {0}: give path, node_path or url".format(_label(params))
+        message = "there is no image {0}: set path, node_path or url".format(_label(params))
         raise ApiError("not_found", message, field="name")
     reply = _apply(client, params, dict(_wanted(params), sha256=image["sha256"]), check_mode)
     return _compared(params, reply, image["sha256"], image["size_bytes"], check_mode)
@@ -128,10 +128,10 @@ def _spread(client, params, result):
     transfers = last["transfers"] if last else []
     for pending in sorted(transfers, key=lambda pending: not pending["problem"]):
         if pending["reason"]:
-            why = pending["problem"] or "it is {0} after {1} s".format(
+            why = pending["problem"] or "the transfer is {0} after {1} s".format(
                 pending["phase"], params["wait_timeout"]
             )
-            message = "{0} did not come to {1}: {2}".format(_label(params), pending["node"], why)
+            message = "{0} was not transferred to {1}: {2}".format(_label(params), pending["node"], why)
             error = ApiError("deadline_exceeded", message)
             error.partial = result
             raise error
@@ -244,7 +244,7 @@ def _from_node(client, params, check_mode):
             "before": "",
             "after": _yaml(dict(_wanted(params), node_path=params["node_path"])),
         }
-        return _result(params, reply, None, "{0} would be shared".format(_label(params)))
+        return _result(params, reply, None, "{0} would be imported".format(_label(params)))
     reply = _apply(client, params, dict(_wanted(params), sha256=before["sha256"]), True)
     return _compared(params, reply, before["sha256"], before["size_bytes"], True)
 
@@ -259,7 +259,7 @@ def _from_url(client, params, check_mode):
             return _compared(params, reply, before["sha256"], before["size_bytes"], check_mode)
     if check_mode:
         reply = {"changed": True, "before": "", "after": _yaml(_wanted(params))}
-        return _result(params, reply, None, "{0} would be fetched".format(_label(params)))
+        return _result(params, reply, None, "{0} would be downloaded".format(_label(params)))
     done = _import(client, params)
     image = done["image"]
     reply = {"before": _yaml(before), "after": _yaml(image)}
@@ -280,12 +280,12 @@ def _import(client, params):
         method = "VmImageService/ShareVmImage"
         request["path"] = params["node_path"]
     else:
-        message = "the cluster does not have this content: give path, controller_path, node_path or url"
+        message = "the cluster does not have this content: set path, controller_path, node_path or url"
         raise ApiError("invalid_argument", message, field="path")
     with naming(dict({field: option for option, field in _LOGIN.items()}, path="node_path")):
         last = client.final(method, request, silence=IMPORT_SILENCE_SECONDS)
     if last is None or last["phase"] != "done":
-        message = "the node ended the import without saying that it is done"
+        message = "the node ended the import without reporting completion"
         raise ApiError("internal", message, endpoint=", ".join(params["endpoint"]))
     return last
 
@@ -335,9 +335,9 @@ def _compared(params, reply, sha256, size, check_mode):
     if sha256:
         text += ", sha256 {0}…".format(sha256[:4])
     if not changed:
-        text += " is already there"
+        text += " is already present"
     elif check_mode:
-        text += " would be {0}".format("brought in" if reply["needs_content"] else "updated")
+        text += " would be {0}".format("imported" if reply["needs_content"] else "updated")
     text += _same(reply)
     return _result(params, dict(reply, changed=changed), reply["image"], text)
 
@@ -350,7 +350,7 @@ def _is_new(reply):
 def _same(reply):
     """Return a message suffix that names an existing image with the same content, if any."""
     other = reply.get("same_as")
-    return ", the content of {0}, which is stored once".format(other) if other else ""
+    return ", same content as {0} and stored only once".format(other) if other else ""
 
 
 def _result(params, reply, image, message):

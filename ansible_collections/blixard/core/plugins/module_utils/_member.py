@@ -32,14 +32,14 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
                 result["warnings"] = reply["warnings"]
         return result
     if member is None:
-        missing = ApiError("not_found", f"{name} is no member: blixard.core.bootstrap adds hosts", field="name")
+        missing = ApiError("not_found", f"{name} is not a member of the cluster: add hosts with the playbook blixard.core.bootstrap", field="name")
         if check_mode:
             return missing.foreseen(f"member {name}")
         raise missing
     wanted = {"role": params["role"] or member["role"], "leads": params["leader"] or member["leads"]}
     if wanted["role"] != "voter":
         if params["leader"]:
-            raise ApiError("invalid_argument", f"only a voter can lead: give {name} that role", field="leader")
+            raise ApiError("invalid_argument", f"only a voter can be the leader: set role=voter for {name}", field="leader")
         wanted["leads"] = False
     result = dict(change(f"member {name}", _shown(member), wanted, check_mode), member=member)
     if check_mode:
@@ -74,10 +74,10 @@ def _settled(client: Client, name: str, seconds: float) -> dict:
     while True:
         member = _member(client, name)
         if member is None:
-            raise ApiError("not_found", f"{name} was removed meanwhile", field="name")
+            raise ApiError("not_found", f"{name} was removed while the task was waiting", field="name")
         if member["votes"] == (member["role"] == "voter"):
             return member
         if time.monotonic() >= end:
-            has = "still has its vote" if member["votes"] else "has no vote yet"
-            raise ApiError("deadline_exceeded", f"{name} {has} after {seconds:g} s; it is {member['state']}")
+            has = "is still voting" if member["votes"] else "is not voting yet"
+            raise ApiError("deadline_exceeded", f"{name} {has} after {seconds:g} s; its state is {member['state']}")
         time.sleep(LOOK_SECONDS)

@@ -27,7 +27,7 @@ def ensure(client, params, check_mode):
     under_way = _under_way(client, params)
     if under_way is not None:
         result = _result(params, under_way, changed=False)
-        result["msg"] = "{0} is on its way to {1} already".format(name, under_way["target"])
+        result["msg"] = "{0} is already migrating to {1}".format(name, under_way["target"])
         return result if check_mode else _waited(client, params, result)
     try:
         here = client.call(VM, {"name": name})["vm"]["node"]
@@ -43,7 +43,7 @@ def ensure(client, params, check_mode):
     if check_mode:
         result["msg"] = _plan(operation)
         return result
-    result["msg"] = "{0} is on its way to {1}".format(name, operation["target"])
+    result["msg"] = "{0} is migrating to {1}".format(name, operation["target"])
     return _waited(client, params, result)
 
 
@@ -93,7 +93,7 @@ def _there(params):
         "operation": None,
         "node": node,
         "diff": _diff(params["name"], node, node),
-        "msg": "{0} is on {1} already".format(params["name"], node),
+        "msg": "{0} is already on {1}".format(params["name"], node),
     }
 
 
@@ -119,7 +119,7 @@ def _diff(name, before, after):
 
 def _plan(operation):
     """Return the check mode message, with size and duration if known."""
-    text = "{name} would move from {source} to {target}".format(**operation)
+    text = "{name} would migrate from {source} to {target}".format(**operation)
     size, seconds = operation["progress"]["bytes_total"], operation["seconds_left"]
     if size:
         text += ": " + binary_size(size)
@@ -129,15 +129,15 @@ def _plan(operation):
 
 def _outcome(operation):
     seconds = (operation["since_ms"] - operation["created_at_ms"]) / 1000
-    text = "{name} moved from {source} to {target} in ".format(**operation)
+    text = "{name} migrated from {source} to {target} in ".format(**operation)
     text += "{0:.1f} s".format(seconds)
     still = operation["progress"]["downtime_ms"]
     if operation["way"] == "live" and still:
-        text += "; its guest stood still for {0:.2f} s".format(still / 1000)
+        text += "; downtime {0:.2f} s".format(still / 1000)
     return text
 
 
 def _failure(operation):
     ended = "failed" if operation["state"] == "failed" else "was cancelled"
-    text = "{name} stays on {source}, its move to {target} ".format(**operation) + ended
+    text = "{name} stays on {source}: the migration to {target} ".format(**operation) + ended
     return "{0}: {1}".format(text, operation["message"]) if operation["message"] else text

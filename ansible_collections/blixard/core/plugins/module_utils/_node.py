@@ -39,27 +39,27 @@ def _node(client, name):
         message = "there is no node {0} (nodes: {1})".format(name, known)
         raise ApiError("not_found", message, field="name")
     if "state" not in node:
-        raise ApiError("unsupported", "the cluster's daemons are older than 0.8.0, which cordons nodes")
+        raise ApiError("unsupported", "cordoning a node requires Blixard 0.8.0 or later on the cluster's nodes")
     return node
 
 
 def _cordoned(client, params, check_mode, node):
     name, reason = params["name"], params["reason"]
     if node["state"] != "active" and reason in (None, node["reason"]):
-        return _result(node, node["state"], False, "{0} takes no new VMs already".format(name))
+        return _result(node, node["state"], False, "{0} is already cordoned".format(name))
     after = "cordoned" if node["state"] == "active" else node["state"]
     if check_mode:
-        return _result(node, after, True, "{0} would take no new VMs".format(name), reason=reason)
+        return _result(node, after, True, "{0} would be cordoned".format(name), reason=reason)
     reply = client.call(CORDON, {"name": name, "reason": reason or ""})
     notes = reply.get("warnings", ())
-    result = _result(node, after, True, "{0} takes no new VMs".format(name), notes=notes, reason=reason)
+    result = _result(node, after, True, "{0} is cordoned".format(name), notes=notes, reason=reason)
     return dict(result, node=_node(client, name))
 
 
 def _drained(client, params, check_mode, node):
     name = params["name"]
     if node["state"] == "drained":
-        return _result(node, "drained", False, "{0} is drained already".format(name))
+        return _result(node, "drained", False, "{0} is already drained".format(name))
     request = {
         "name": name,
         "reason": params["reason"] or "",
@@ -71,13 +71,13 @@ def _drained(client, params, check_mode, node):
         changed = node["state"] == "active" or any(step["way"] != "leave" for step in _steps(operation))
     result = _result(node, "drained", changed, "", operation, notes, params["reason"])
     if check_mode:
-        expected = _expected(operation) if operation else "no guest is on"
+        expected = _expected(operation) if operation else "no guest is running"
         result["msg"] = "{0} would be drained: {1}".format(name, expected)
     elif operation and not params["wait"]:
         result["msg"] = "{0} is being drained".format(name)
     else:
         operation = _finished(client, params, result)
-        done = _done(operation, "left") if operation else "no guest was on"
+        done = _done(operation, "migrated") if operation else "no guest was running"
         result["msg"] = "{0} is drained: {1}".format(name, done)
         result["node"] = _node(client, name)
     result["msg"] = "\n".join([result["msg"], *_lines(operation)])
@@ -86,8 +86,7 @@ def _drained(client, params, check_mode, node):
 
 def _active(client, params, check_mode, node):
     name, out = params["name"], node["state"] != "active"
-    text = "{0} {1} VMs".format(name, "would take" if out and check_mode else "takes")
-    text += "" if out else " already"
+    text = "{0} {1} active".format(name, "is already" if not out else "would be" if check_mode else "is")
     if params["return_vms"] == "none":
         result = _result(node, "active", out, text)
         if out and not check_mode:
@@ -100,12 +99,12 @@ def _active(client, params, check_mode, node):
     if not check_mode:
         result["node"] = _node(client, name)
     if operation and check_mode:
-        result["msg"] += "; {0} would return".format(_expected(operation))
+        result["msg"] += "; {0} would migrate back".format(_expected(operation))
     elif operation and not params["wait"]:
-        result["msg"] += "; its VMs are on their way back"
+        result["msg"] += "; its VMs are migrating back"
     elif operation:
         operation = _finished(client, params, result)
-        result["msg"] += "; " + _done(operation, "returned")
+        result["msg"] += "; " + _done(operation, "migrated back")
     result["msg"] = "\n".join([result["msg"], *_lines(operation)])
     return result
 
@@ -206,12 +205,12 @@ def _lines(operation):
 
 def _line(step):
     if step["way"] in MOVES:
-        text = "{0} to {1}".format(step["name"], step["target"] or "where it fits then")
+        text = "{0} to {1}".format(step["name"], step["target"] or "a node selected at that time")
         return text + (": " + binary_size(step["bytes"]) if step["bytes"] else "")
     words = {
-        "shut_down": "{0} is shut down until the node takes VMs again",
+        "shut_down": "{0} is shut down until the node is active again",
         "start": "{0} starts again",
-        "leave": "{0} stays where it is",
+        "leave": "{0} stays on its current node",
     }
     text = words[step["way"]].format(step["name"])
     return "{0}: {1}".format(text, step["reason"]) if step["reason"] else text

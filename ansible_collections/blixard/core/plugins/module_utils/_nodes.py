@@ -33,7 +33,7 @@ def info(client, params):
         if not missing:
             return result
         if time.monotonic() + LOOK_SECONDS > end:
-            message = "after {0:g} s {1}".format(params["wait_timeout"], missing)
+            message = "timed out after {0:g} s: {1}".format(params["wait_timeout"], missing)
             raise ApiError("deadline_exceeded", message)
         time.sleep(LOOK_SECONDS)
 
@@ -63,28 +63,28 @@ def _missing(client, result, can_miss):
     """Describe the first unmet wait condition, or return an empty string."""
     health = client.call(HEALTH, {})
     if not health["healthy"]:
-        return "the daemon does not serve yet: " + health["message"]
+        return "the daemon is not ready: " + health["message"]
     if not result["nodes"]:
-        return "the cluster has no node of that name"
+        return "the cluster has no node with that name"
     for node in result["nodes"]:
         why = _why_not_ready(node["member"])
         if why:
             return "{0} {1}".format(node["name"], why)
     if result["can_miss"] < can_miss:
-        text = "the cluster can miss {0} more of its voters, and {1} would be away"
+        text = "the cluster can lose {0} more voters without losing quorum, but {1} would be down"
         return text.format(result["can_miss"], can_miss)
     return ""
 
 
 def _why_not_ready(member):
     if member is None:
-        return "is no member of the cluster"
+        return "is not a member of the cluster"
     # Only the member that an agent follows knows the agent's log position.
     if member["state"] == "ready" or (member["state"] == "unknown" and member["role"] == "agent"):
         return ""
     words = {
         "joining": "is joining",
-        "catching_up": "lacks {0} entries of the log".format(member["missing_entries"]),
-        "unreachable": "does not answer",
+        "catching_up": "is {0} log entries behind".format(member["missing_entries"]),
+        "unreachable": "is unreachable",
     }
-    return words.get(member["state"], "is not seen by the leader")
+    return words.get(member["state"], "has no status on the leader")

@@ -62,7 +62,7 @@ def ensure(client, params, check_mode):
     if operation["state"] in ENDED:
         return {"changed": False, "operation": operation, "msg": "{0} is {1}".format(subject, operation["state"])}
     if params["state"] == "resolved" and not params["host_is_off"]:
-        message = "the guest would run twice unless its old host is off: make sure, then set this"
+        message = "the guest would run twice if the source host is still running: make sure that the host is powered off, then set this option"
         raise ApiError("invalid_argument", message, field="host_is_off")
     result = {"changed": True, "diff": diff(subject, {"state": operation["state"]}, {"state": params["state"]})}
     if check_mode:
@@ -92,7 +92,7 @@ def completed(client, operation, seconds):
             words = ["operation {0} {1}".format(operation["id"], ended), operation["message"]]
             raise ApiError("failed_precondition", ": ".join(filter(None, words)))
         if any(step["state"] == "failed" for step in operation["steps"]):  # a rebalance completes despite failed steps
-            message = "operation {id} could not move every VM: {message}".format(**operation)
+            message = "operation {id} could not migrate every VM: {message}".format(**operation)
             raise ApiError("failed_precondition", message)
     except ApiError as error:
         raise error.after({"operation": operation})

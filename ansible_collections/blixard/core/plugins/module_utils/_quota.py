@@ -25,10 +25,10 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     tenant = {"tenant": params["tenant"]}
     quota = client.call("QuotaService/GetTenantQuota", tenant)["quota"]
     if "own" not in quota:
-        raise ApiError("unsupported", "managing quotas needs Blixard 0.9.0 or later on the node")
+        raise ApiError("unsupported", "managing quotas requires Blixard 0.9.0 or later on the node")
     given, given_backups = _given(params, FIELDS), _given(params, BACKUP_FIELDS)
     if given_backups and "backup_limits" not in quota:
-        raise ApiError("unsupported", "limiting backups needs a version of Blixard after 0.10.0 on the node")
+        raise ApiError("unsupported", "backup quotas require a Blixard version later than 0.10.0 on the node")
     wanted = {"limits": dict(quota["limits"], **given)}
     if given_backups:
         wanted["backup_limits"] = dict(quota["backup_limits"], **given_backups)

@@ -24,7 +24,7 @@ def ensure(client, params, check_mode):
     if params["all"]:
         return _recover_all(client, params, check_mode)
     if not params["name"]:
-        raise ApiError("invalid_argument", "missing: which VMs, by name or all", field="name")
+        raise ApiError("invalid_argument", "select the VMs with name or all", field="name")
     result = _recover(client, params, check_mode)
     try:
         _wait(client, params, result, check_mode)
@@ -48,7 +48,7 @@ def _recover_all(client, params, check_mode):
             errors[name] = error
     moved = {name: result["recovery"] for name, result in results.items() if result["changed"]}
     before, after = ({name: how[end] for name, how in moved.items()} for end in ("source", "target"))
-    done = "would be recovered" if check_mode else "recovered"
+    done = "would fail over" if check_mode else "failed over"
     summary = {
         "changed": bool(moved),
         "vms": [result["vm"] for result in results.values()],
@@ -60,8 +60,9 @@ def _recover_all(client, params, check_mode):
     }
     if errors:
         reasons = "; ".join("{0}: {1}".format(*failure) for failure in summary["failures"].items())
-        code = next(iter(errors.values())).code
-        raise ApiError(code, "{0} not recovered. {1}".format(counted(len(errors), "VM"), reasons)).after(summary)
+        first = next(iter(errors.values()))
+        message = "{0} could not fail over. {1}".format(counted(len(errors), "VM"), reasons)
+        raise ApiError(first.code, message, reason=first.reason).after(summary)
     return summary
 
 
@@ -83,7 +84,7 @@ def _recover(client, params, check_mode):
         "vm": vm,
         "recovery": how,
         "diff": diff("vm " + params["name"], {"node": before}, {"node": after}),
-        "msg": _done(how, check_mode) if changed else "{0} is on {1} already".format(params["name"], after),
+        "msg": _done(how, check_mode) if changed else "{0} is already on {1}".format(params["name"], after),
     }
     if changed and how["notes"]:
         result["warnings"] = ["{0}: {1}".format(params["name"], note) for note in how["notes"]]
@@ -100,5 +101,5 @@ def _wait(client, params, result, check_mode):
 
 def _done(how, check_mode):
     seconds = max(how["at_ms"] - how["copy_at_ms"], 0) // 1000
-    text = "{name} would be recovered on {target}, from a copy that is" if check_mode else "{name} was recovered on {target}, from a copy that was"
+    text = "{name} would fail over to {target}, from a replica that is" if check_mode else "{name} failed over to {target}, from a replica that was"
     return "{0} {1} s old".format(text.format(**how), seconds)

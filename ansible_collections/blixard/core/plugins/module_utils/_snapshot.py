@@ -162,8 +162,8 @@ def _message(params, result, check_mode, seconds):
         done = "deleted" if state == "absent" else "taken"
     if not result["changed"]:
         if state == "reverted":
-            return "{0} was being {1} already".format(subject, done)
-        return "{0} is already {1}".format(subject, "absent" if state == "absent" else "there")
+            return "{0} was already being {1}".format(subject, done)
+        return "{0} is already {1}".format(subject, "absent" if state == "absent" else "present")
     if check_mode:
         return "{0} would be {1}".format(subject, done)
     if not params["wait"]:

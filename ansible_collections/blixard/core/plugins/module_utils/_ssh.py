@@ -61,7 +61,7 @@ class SshConnection(http.client.HTTPConnection):
                     raise _closed(endpoint, number)
             except FileNotFoundError as error:
                 near.close()
-                message = "{0} needs the command ssh: install OpenSSH's client".format(
+                message = "{0} requires the ssh command: install the OpenSSH client".format(
                     endpoint.text
                 )
                 raise ApiError(
@@ -89,11 +89,11 @@ def _greeted(near):
 def _closed(endpoint, number):
     """Return the ApiError for a remote socket that cannot be opened."""
     if number in (errno.EACCES, errno.EPERM):
-        message = "{0}: the user there may not open {1}: add it to group blixard".format(
+        message = "{0}: the remote user has no permission to open {1}: add the user to group blixard".format(
             endpoint.text, endpoint.path
         )
         return ApiError("permission_denied", message, endpoint=endpoint.text, elsewhere=True)
-    message = "{0} cannot open {1}: {2}; is blixardd running there?".format(
+    message = "{0} cannot open {1}: {2}; is blixardd running on that host?".format(
         endpoint.text, endpoint.path, os.strerror(number)
     )
     return ApiError(

@@ -62,7 +62,7 @@ def text_map(field, value):
     result = {}
     for key, item in (value or {}).items():
         if isinstance(item, bool) or not isinstance(item, (str, int, float)):
-            message = "{0!r} is not a text: quote it".format(item)
+            message = "{0!r} is not a string: quote it".format(item)
             raise ApiError("invalid_argument", message, field="{0}.{1}".format(field, key))
         result[str(key)] = str(item)
     return result

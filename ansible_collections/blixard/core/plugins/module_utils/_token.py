@@ -119,7 +119,7 @@ def _create(client: Client, request: dict, old: dict | None) -> tuple[dict, str]
         try:
             reply = client.call(CREATE, request)
         except ApiError as second:
-            second.message += "; the old token is revoked"
+            second.message += "; the old token has been revoked"
             raise second.after({"changed": True})
     return reply["token"], f"blx_{request['id']}_{secret}"
 

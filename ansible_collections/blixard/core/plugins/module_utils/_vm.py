@@ -221,11 +221,11 @@ def _conditions(params):
     if text and "console" not in asked:
         asked.append("console")
     if "console" in asked and not text:
-        message = "console needs wait_for_console, the text to wait for"
+        message = "console requires wait_for_console, the text to wait for"
         raise ApiError("invalid_argument", message, field="wait_for")
     for condition in asked:
         if condition in IMPOSSIBLE[state]:
-            message = "{0} cannot come about with state={1}".format(condition, state)
+            message = "the condition {0} cannot be met with state={1}".format(condition, state)
             raise ApiError("invalid_argument", message, field="wait_for")
     return list(dict.fromkeys([REACHED[state], *asked]))
 
@@ -339,7 +339,7 @@ def _result(name, reply):
 
 
 def _verdict(name, candidate):
-    words = {"chosen": "gets {0}", "possible": "could take {0}", "refused": "cannot take {0}"}
+    words = {"chosen": "is selected for {0}", "possible": "could host {0}", "refused": "cannot host {0}"}
     text = "{0} {1}".format(candidate["node"], words[candidate["verdict"]].format(name))
     return "{0}: {1}".format(text, candidate["reason"]) if candidate["reason"] else text
 
@@ -388,13 +388,13 @@ def _timed_out(client, params, conditions, cause):
         vms = _one(client, name)
         seen = _seen(vms[0]) if vms else "does not exist"
     except ApiError as error:
-        seen = "could not be looked at ({0})".format(error)
+        seen = "could not be queried ({0})".format(error)
     message = (
-        "after {0:g} s {1} {2}; waited for {3}. Look at its console: blixard console {1}".format(
+        "after {0:g} s {1} {2}; waited for {3}. Check its console: blixard console {1}".format(
             params["wait_timeout"], name, seen, " and ".join(wanted)
         )
     )
-    return ApiError(cause.code, message, endpoint=cause.endpoint)
+    return ApiError(cause.code, message, endpoint=cause.endpoint, reason=cause.reason)
 
 
 def _seen(vm):
@@ -426,11 +426,11 @@ def _message(params, reply, result, check_mode, took):
     name = params["name"]
     if not reply["changed"]:
         if result["console_line"]:
-            return "console says {0} after {1:.1f} s".format(
+            return "console printed {0} after {1:.1f} s".format(
                 result["console_line"], result["waited"]
             )
         absent = params["state"] == "absent"
-        return "{0} is already {1}".format(name, "absent" if absent else "as wanted")
+        return "{0} is already {1}".format(name, "absent" if absent else "up to date")
     done = _participle(params["state"], reply)
     if check_mode:
         chosen = [candidate["node"] for candidate in result["nodes"] if candidate["verdict"] == "chosen"]
@@ -440,11 +440,11 @@ def _message(params, reply, result, check_mode, took):
         return "{0} is being {1}{2}".format(name, done, place)
     text = "{0} {1}{2} in {3:.1f} s".format(name, done, place, took)
     if result["console_line"]:
-        text += ", console says {0}".format(result["console_line"])
+        text += ", console printed {0}".format(result["console_line"])
     if result["reboot_required"]:
-        text += "; parts take effect at its next start"
+        text += "; some changes take effect at the next start"
     if any(action.startswith("update user_data") for action in reply["actions"]):
-        text += "; its user-data takes effect at its next first boot"
+        text += "; the user data takes effect at the next first boot"
     return text
 
 

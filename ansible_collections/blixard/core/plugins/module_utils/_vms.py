@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Brings a set of VMs to a declared state, several at a time."""
+"""Applies the desired state to a set of VMs concurrently."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     _check(params, selector)
     wanted = [_merged(params, item, selector) for item in params["vms"]]
     results = _apply_all(client, params, wanted, selector, check_mode)
-    # A VM that failed may be the replacement of one that would be purged.
+    # A VM that failed may be the replacement for a VM that would be purged.
     if params["purge"] and not any(outcome["failed"] for outcome in results):
         try:
             unlisted = _unlisted(client, params, selector)
@@ -41,7 +41,8 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     failed = [outcome for outcome in results if outcome["failed"]]
     if failed:
         lines = [f"{outcome['name']}: {outcome['msg']}" for outcome in failed[:FAILURES_SHOWN]]
-        raise ApiError(failed[0]["error"]["code"], "\n".join([result["msg"], *lines])).after(result)
+        first = failed[0]["error"]
+        raise ApiError(first["code"], "\n".join([result["msg"], *lines]), reason=first.get("reason", "")).after(result)
     return result
 
 
@@ -49,7 +50,7 @@ def _check(params: dict, selector: dict) -> None:
     if params["vms"] is None:
         raise ApiError("invalid_argument", "must be a list", field="vms")
     if params["purge"] and not selector:
-        raise ApiError("invalid_argument", "purge needs at least one label here", field="selector")
+        raise ApiError("invalid_argument", "purge requires at least one label in the selector", field="selector")
     if not 1 <= params["concurrency"] <= CONCURRENCY_MAX:
         raise ApiError("invalid_argument", f"must be from 1 to {CONCURRENCY_MAX}", field="concurrency")
     for name, times in Counter(item["name"] for item in params["vms"]).items():
@@ -71,7 +72,7 @@ def _merged(params: dict, item: dict, selector: dict) -> dict:
     if options["labels"] is not None:
         labels = text_map("labels", {**selector, **(defaults.get("labels") or {}), **options["labels"]})
         if not selector.items() <= labels.items():
-            raise ApiError("invalid_argument", f"the labels of {item['name']} contradict it", field="selector")
+            raise ApiError("invalid_argument", f"the labels of {item['name']} conflict with the selector", field="selector")
         options["labels"] = labels
     return options
 
@@ -99,7 +100,8 @@ def _apply_all(client: Client, params: dict, wanted: list[dict], selector: dict,
                 except IndexError:
                     return
                 results[at].update(_apply(own, options, selector, check_mode), skipped=False)
-                # Without a cluster every further VM would only wait for its own timeout.
+                # If the cluster is unavailable, every remaining VM would only wait for its own
+                # timeout.
                 if results[at]["failed"] and (params["fail_fast"] or _no_cluster(own, results[at])):
                     waiting.clear()
         except Exception as error:  # raised again in the task's own thread

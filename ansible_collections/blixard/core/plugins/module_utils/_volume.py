@@ -85,6 +85,6 @@ def _result(params, reply, check_mode):
 
 def _done(params, reply, check_mode):
     if not reply["changed"]:
-        return "is already absent" if params["state"] == "absent" else "is already as wanted"
+        return "is already absent" if params["state"] == "absent" else "is already up to date"
     words = " and ".join(_DONE.get(action, action) for action in reply["actions"])
     return "would be " + words if check_mode else words

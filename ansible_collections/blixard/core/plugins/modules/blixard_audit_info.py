@@ -11,35 +11,40 @@ module: blixard_audit_info
 short_description: Read and verify the audit log of a Blixard cluster
 version_added: "0.9.0"
 description:
-  - Lists changes and denied calls of all nodes by time. This takes the role auditor or admin.
+  - Lists the changes and denied calls of all nodes in chronological order. Requires the auditor or
+    admin role.
 options:
   since:
-    description: Nothing older than this, such as V(90m), V(12h) or V(7d).
+    description: Only records that are at most this old, such as V(90m), V(12h) or V(7d).
     type: str
   until:
-    description: Nothing newer than this, written as O(since).
+    description: Only records that are at least this old, in the same format as O(since).
     type: str
   vm:
-    description: Only records of one VM, by a name that it has or had.
+    description: Only records of this VM, given by its current or a former name.
     type: str
   who:
-    description: Only calls by one caller, such as V(ci), V(token:ci) or V(unix:root).
+    description: Only calls by this principal, such as V(ci), V(token:ci) or V(unix:root).
     type: str
   tenant:
-    description: Only records of one tenant's things.
+    description: Only records of this tenant's resources.
     type: str
   method:
-    description: Only one method, such as V(DeleteVm).
+    description: Only calls of this API method, such as V(DeleteVm).
     type: str
   result:
-    description: V(ok), V(refused), or a code such as V(permission_denied).
+    description: >-
+      Only calls with this result, which is V(ok), V(refused), or an error code such as
+      V(permission_denied).
     type: str
   limit:
-    description: The most records to return. Of more, the newest are returned.
+    description: Maximum number of records to return. If more records match, the newest are returned.
     type: int
     default: 1000
   verify:
-    description: Also check the hash chains of the node that is called, and fail if one is broken.
+    description: >-
+      Also verify the hash chains of the node that receives the request, and fail if a chain is
+      broken.
     type: bool
     default: false
 attributes:
@@ -61,7 +66,7 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Find out who was refused in the last week
+- name: List the denied calls of the last week
   blixard.core.blixard_audit_info:
     since: 7d
     result: refused
@@ -71,51 +76,51 @@ EXAMPLES = r"""
 
 RETURN = r"""
 events:
-  description: The matching records, the oldest first.
+  description: The matching records, oldest first.
   type: list
   returned: success
   elements: dict
   contains:
     at_ms:
-      description: When, in Unix milliseconds.
+      description: Time of the call, as Unix time in milliseconds.
       type: int
     principal:
-      description: Who called, as the node knows it.
+      description: The authenticated identity of the caller.
       type: str
     caller:
-      description: What the caller calls itself.
+      description: The name that the caller gave itself.
       type: str
     address:
       description: The caller's IP address; empty on a Unix socket.
       type: str
     method:
-      description: What was called.
+      description: The API method.
       type: str
     resource:
-      description: What it was called on.
+      description: The resource that the call applied to.
       type: str
     tenant:
-      description: Whose that is.
+      description: The tenant of the resource.
       type: str
     fields:
-      description: What was changed.
+      description: The fields that were changed.
       type: list
       elements: str
     code:
-      description: V(ok), or why it was refused.
+      description: V(ok), or the error code of a rejected call.
       type: str
     count:
-      description: How many equal denied calls the record stands for.
+      description: Number of identical denied calls that the record represents.
       type: int
     node:
-      description: The node that took the call.
+      description: The node that received the call.
       type: str
 matched:
-  description: How many records match, also beyond O(limit).
+  description: Total number of matching records, regardless of O(limit).
   type: int
   returned: success
 unread_nodes:
-  description: Nodes that did not answer. The calls that they denied are missing.
+  description: Nodes that did not respond. The calls that these nodes denied are missing from the result.
   type: list
   elements: str
   returned: success
@@ -129,13 +134,13 @@ chains:
       description: Name of the chain.
       type: str
     sequence:
-      description: Number of its last good record.
+      description: Sequence number of the last valid record.
       type: int
     hash:
-      description: Hash of that record. It is worth keeping elsewhere.
+      description: Hash of the last valid record. Store it outside the cluster to detect tampering.
       type: str
     problem:
-      description: The first broken record. Empty if there is none.
+      description: The first invalid record. Empty if the chain is intact.
       type: str
 msg:
   description: A short summary.
@@ -143,7 +148,7 @@ msg:
   returned: always
   sample: 12 records
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -11,106 +11,124 @@ module: blixard_backup
 short_description: Take, verify, delete and restore backups of VMs in a Blixard cluster
 version_added: "0.10.0"
 description:
-  - Backs VMs up into a store, while they run or off. Each backup is whole in itself, and only what has changed since
-    the last one is read.
-  - The nodes take their backups side by side, one at a time each. A VM that fails stops no other, and fails the task
-    in the end.
-  - An option that does not go with O(state) is refused.
-  - In check mode a missing VM, backup or initialized store gives a warning and no failure, because an earlier task may
-    create it.
+  - Backs up running or stopped VMs to a backup store. Backups are incremental, so only changed
+    blocks are read, but each backup can be restored independently.
+  - Nodes take backups in parallel, and each node takes one backup at a time. If the backup of a VM
+    fails, the other backups continue and the task fails at the end.
+  - An option that does not apply to the given O(state) is an error.
+  - In check mode, a missing VM, a missing backup or an uninitialized store causes a warning instead
+    of a failure, because an earlier task may create it.
 options:
   state:
     description:
-      - V(present) takes a backup of the VMs that O(name), O(labels) or O(all) selects. It does so each time, unless
-        O(max_age) is given.
+      - V(present) backs up the VMs selected by O(name), O(labels) or O(all). It takes a new backup
+        on every run, unless O(max_age) is set.
       - V(absent) deletes the backups in O(backup).
-      - V(verified) reads the backups that O(backup), O(name) or O(all) selects, and fails if one is not whole or
-        there is none. It changes nothing.
-      - V(restored) makes a VM of a backup of O(name), unless a VM has the name; see O(replace).
-      - V(disk_restored) restores one disk of a backup of O(name) into O(new_volume), unless a volume has that name.
-        The VM is not changed.
-      - V(initialized) makes a store of the directory that O(store) stands for. Do it once, and not before each
-        backup, so that storage which is not mounted is noticed.
+      - V(verified) reads the backups selected by O(backup), O(name) or O(all), and fails if a
+        backup is damaged or no backup matches. It changes nothing.
+      - V(restored) creates a VM from a backup of O(name), unless a VM with that name exists. See
+        O(replace).
+      - V(disk_restored) restores one disk from a backup of O(name) to O(new_volume), unless that
+        volume exists. The VM is not changed.
+      - V(initialized) initializes the directory of O(store) as a backup store. Do this once and not
+        before each backup, so that unmounted storage is detected.
     type: str
     choices: [present, absent, verified, restored, disk_restored, initialized]
     default: present
   name:
-    description: Name of the VM; for O(state=restored), the name that it had.
+    description: Name of the VM. For O(state=restored), the name that the VM had in the backup.
     type: str
   max_age:
-    description: Take no backup of a VM that has one this new in the store, as V(20h), whoever took it.
+    description: >-
+      Skip a VM if the store has a backup of it that is at most this old, such as V(20h), regardless
+      of who took that backup.
     type: str
   full:
-    description: Read all of the disks, and verify the data that is reused from the store.
+    description: >-
+      Take a full backup, which reads all blocks and verifies the data that is reused from the
+      store.
     type: bool
     default: false
   backup:
-    description: Ids of backups. A restore takes one; by default the newest.
+    description: Backup IDs. A restore accepts one ID and uses the newest backup by default.
     type: list
     elements: str
   new_name:
-    description: Name of the restored VM, instead of O(name).
+    description: Name of the restored VM. The default is O(name).
     type: str
   replace:
     description:
-      - A VM that has the name gets the disks and the definition of the backup, each time. What it had is lost.
-      - It has to be off, and without snapshots.
-      - Without O(backup), only a backup that this cluster took of this VM is used. If the name matches only backups
-        of an earlier VM or of another cluster, the task fails and lists their IDs.
+      - Restore in place. On every run, the disks and the definition of the existing VM are replaced
+        with those of the backup. The VM's current data is lost.
+      - The VM must be stopped and must have no snapshots.
+      - Without O(backup), only a backup that this cluster took of this VM is used. If the name
+        matches only backups of an earlier VM or of another cluster, the task fails and lists their
+        IDs.
     type: bool
     default: false
   host_is_off:
     description:
-      - With O(replace), says that the host of O(from_node) is off. If it is not, the VM runs twice.
-      - The VM comes back on O(node) with its UUID, MACs and volume names. This takes the role admin.
+      - With O(replace), confirm that the host of O(from_node) is powered off (fenced). If that host
+        is still running, the VM runs twice (split brain).
+      - The VM is restored on O(node) with its UUID, MAC addresses and volume names. Requires the
+        admin role.
     type: bool
     default: false
     version_added: "0.11.0"
   from_node:
-    description: The node that has failed. A VM that is on another one is left alone, so the task can be repeated.
+    description: The failed node. A VM that is on another node is not changed, so the task is idempotent.
     type: str
     version_added: "0.11.0"
   keep_identity:
-    description: A new VM gets the UUID, the cloud-init instance and the addresses of the old one, which has to be gone.
+    description: >-
+      Give the new VM the UUID, cloud-init instance ID and addresses of the original VM, which must
+      no longer exist.
     type: bool
     default: false
   without_user_data:
-    description: Restore it without its user-data, as on a cluster that lacks the key to that.
+    description: >-
+      Restore the VM without its user data, for example on a cluster that lacks the key to decrypt
+      it.
     type: bool
     default: false
   new_volume:
     description: Name of the volume that O(state=disk_restored) creates.
     type: str
   disk:
-    description: The volume in the backup that O(state=disk_restored) restores. By default the root disk.
+    description: >-
+      The volume in the backup that O(state=disk_restored) restores. The default is the root disk.
     type: str
   new_labels:
     description: Labels to set on the restored VM, in addition to those of the backup.
     type: dict
   drop_labels:
     description:
-      - Keys of the backup's labels that the restored VM does not get. V(*) stands for all of them.
-      - A copy that keeps labels matches the same selectors as the original. M(blixard.core.blixard_vms) with
-        O(blixard.core.blixard_vms#module:purge) would delete it, so the task warns about the labels that a copy keeps.
+      - Keys of the backup's labels to omit from the restored VM. V(*) omits all labels.
+      - A copy that keeps labels matches the same selectors as the original.
+        M(blixard.core.blixard_vms) with O(blixard.core.blixard_vms#module:purge) would delete it,
+        so the task warns about the labels that a copy keeps.
     type: list
     elements: str
   networks:
-    description: The networks of the restored VM's cards, one for each or one for all.
+    description: >-
+      Networks for the restored VM's network interfaces. Give one network per interface, or a single
+      network for all interfaces.
     type: list
     elements: str
   tenant:
-    description: The tenant of a new VM or volume, instead of the backup's.
+    description: Tenant of a new VM or volume. The default is the tenant in the backup.
     type: str
   start:
     description: Start the restored VM.
     type: bool
     default: false
   wait:
-    description: Wait until the restored VM is defined on its node, or with O(start) until it runs.
+    description: >-
+      Wait until the restored VM is defined on its node or, with O(start), until the VM is running.
     type: bool
     default: true
   wait_timeout:
-    description: Seconds to wait for that. Reading and writing disks takes as long as it takes.
+    description: Timeout in seconds for O(wait). Reading and writing disks has no time limit.
     type: float
     default: 300.0
 attributes:
@@ -133,27 +151,27 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Make a store of the directory, once
+- name: Initialize the backup store
   blixard.core.blixard_backup:
     store: nas
     state: initialized
 
-- name: Back a VM up before its upgrade
+- name: Back up a VM before an upgrade
   blixard.core.blixard_backup:
     name: web1
   register: before
 
-- name: Have a backup of today of each web server
+- name: Make sure that each web server has a recent backup
   blixard.core.blixard_backup:
     labels: {tier: web}
     max_age: 20h
 
-- name: Check that the backups of a VM are whole
+- name: Verify the backups of a VM
   blixard.core.blixard_backup:
     name: web1
     state: verified
 
-- name: Start a second VM from the newest one
+- name: Start a second VM from the newest backup
   blixard.core.blixard_backup:
     name: web1
     state: restored
@@ -162,7 +180,7 @@ EXAMPLES = r"""
     new_labels: {purpose: check}
     start: true
 
-- name: Restore its root disk into a volume, to get single files back
+- name: Restore the root disk to a volume, to retrieve individual files
   blixard.core.blixard_backup:
     name: web1
     state: disk_restored
@@ -173,7 +191,7 @@ EXAMPLES = r"""
     name: web1
     state: stopped
 
-- name: Put it back to how it was before the upgrade
+- name: Restore the VM in place to its state before the upgrade
   blixard.core.blixard_backup:
     name: web1
     state: restored
@@ -189,7 +207,9 @@ EXAMPLES = r"""
 
 RETURN = r"""
 backups:
-  description: The backup of each VM that was taken or is new enough; or those that were verified, or deleted.
+  description: >-
+    For each VM, the new backup or the existing backup that satisfies O(max_age). For other states,
+    the backups that were verified or deleted.
   type: list
   elements: dict
   returned: when O(state) is V(present), V(verified) or V(absent)
@@ -208,7 +228,9 @@ taken:
   elements: str
   returned: when O(state=present)
 failures:
-  description: What went wrong, by the name of the VM that got no backup, or by the id of the backup that is not whole.
+  description: >-
+    Error messages, keyed by the name of the VM whose backup failed or by the ID of the damaged
+    backup.
   type: dict
   returned: when O(state) is V(present) or V(verified)
 vm:
@@ -220,7 +242,7 @@ volume:
   type: dict
   returned: when O(state=disk_restored)
 restored:
-  description: The id of the backup.
+  description: ID of the restored backup.
   type: str
   returned: when a VM or a disk was restored
 store:
@@ -231,9 +253,9 @@ msg:
   description: A short summary.
   type: str
   returned: always
-  sample: 2 backups taken, 1 new enough
+  sample: 2 backups taken, 1 recent enough
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -11,16 +11,17 @@ module: blixard_backup_info
 short_description: List the backups, stores and schedules of a Blixard cluster
 version_added: "0.10.0"
 description:
-  - Lists the backups in a store, the stores of a node, and the schedules with how each last went for each VM.
+  - Lists the backups in a store, the backup stores of a node, and the backup schedules with their
+    last result for each VM.
 options:
   include:
-    description: What to list.
+    description: The kinds of object to list.
     type: list
     elements: str
     choices: [backups, stores, schedules]
     default: [backups]
   name:
-    description: Only the backups and the schedules of this VM, which may be gone.
+    description: Only the backups and schedules of this VM. The VM may have been deleted.
     type: str
   tenant:
     description: Only the backups and the schedules of this tenant.
@@ -64,33 +65,35 @@ backups:
     - A backup that is known to be damaged also has C(damage), which says why it cannot be restored.
   type: list
   elements: dict
-  returned: when O(include) has it
+  returned: when listed in O(include)
 default_backup:
   description:
-    - The ID of the newest backup that this cluster took of the VM O(name). A restore in place takes it by default.
+    - ID of the newest backup that this cluster took of the VM O(name). An in-place restore uses
+      this backup by default.
     - Empty without O(name), and if only backups of other VMs or clusters match the name.
   type: str
-  returned: when O(include) has V(backups)
+  returned: when O(include) contains V(backups)
 stores:
   description:
-    - The node's stores. C(problem) says why one cannot be written to.
-    - C(damaged_backups) and C(damaged_packs) count the known damage. C(scrubbed_at_ms) is when the last scrub finished, or 0.
+    - The node's backup stores. C(problem) explains why a store is not writable.
+    - C(damaged_backups) and C(damaged_packs) count the known damage. C(scrubbed_at_ms) is when the
+      last scrub finished, or 0.
   type: list
   elements: dict
-  returned: when O(include) has it
+  returned: when listed in O(include)
   sample: [{name: nas, path: /mnt/nas/blixard, free_bytes: 4398046511104, problem: "", damaged_backups: 0}]
 schedules:
   description: The schedules, with the keys of RV(blixard.core.blixard_backup_schedule#module:schedule).
   type: list
   elements: dict
-  returned: when O(include) has it
+  returned: when listed in O(include)
 msg:
   description: A short summary.
   type: str
   returned: always
   sample: 7 backups
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_backup_schedule
-short_description: Manage a schedule of backups in a Blixard cluster
+short_description: Manage a backup schedule of a Blixard cluster
 version_added: "0.10.0"
 description:
-  - Has the cluster back VMs up by itself, and remove the backups that it need not keep.
-  - A new schedule needs one of O(vms), O(labels) and O(all), and one of O(every) and O(at). Of one that exists,
-    what is not given stays.
+  - Manages a schedule on which the cluster backs up VMs automatically and prunes old backups.
+  - A new schedule requires one of O(vms), O(labels) and O(all), and one of O(every) and O(at). For
+    an existing schedule, omitted options keep their values.
 options:
   name:
     description: Name of the schedule.
@@ -21,57 +21,66 @@ options:
     required: true
   state:
     description:
-      - V(absent) deletes the schedule. Its backups stay.
-      - V(pruned) removes the backups that it does not keep now, as it does after each new one.
+      - V(absent) deletes the schedule and keeps its backups.
+      - V(pruned) applies the retention rules immediately. The schedule also applies them after each
+        new backup.
     type: str
     choices: [present, absent, pruned]
     default: present
   vms:
-    description: The VMs with these names.
+    description: Select the VMs with these names.
     type: list
     elements: str
   every:
-    description: So often, as V(6h); at least a minute. The first backups are taken at once.
+    description: >-
+      Interval between backups, such as V(6h). The minimum is one minute. The first backups are
+      taken immediately.
     type: str
   at:
-    description: At these times of day, as V(02:30) or V(9 pm). Put them in quotes, or YAML makes numbers of some.
+    description: >-
+      Times of day, such as V(02:30) or V(9 pm). Quote the values, because YAML parses some times as
+      numbers.
     type: list
     elements: str
   weekdays:
-    description: The days on which O(at) counts, as V(sunday), V(mon-fri) or V(daily).
+    description: The days on which O(at) applies, such as V(sunday), V(mon-fri) or V(daily).
     type: list
     elements: str
   time_zone:
-    description: For O(at) and for the days of O(keep), as V(Europe/Berlin). A new schedule has V(UTC).
+    description: >-
+      Time zone for O(at) and for the day boundaries of O(keep), such as V(Europe/Berlin). The
+      default for a new schedule is V(UTC).
     type: str
   keep:
     description:
-      - Which of the backups that this schedule took of a VM stay. One stays if any of these rules keeps it; without
-        any rule, all stay.
+      - Retention rules for the backups that this schedule took of each VM. A backup is kept if any
+        rule keeps it. Without rules, all backups are kept.
       - Days, weeks and months without a backup are not counted.
     type: dict
     suboptions:
       last:
-        description: The newest so many.
+        description: Keep this many of the newest backups.
         type: int
         default: 0
       daily:
-        description: The newest of each of so many days.
+        description: Keep the newest backup of each day, for this many days.
         type: int
         default: 0
       weekly:
-        description: The newest of each of so many weeks.
+        description: Keep the newest backup of each week, for this many weeks.
         type: int
         default: 0
       monthly:
-        description: The newest of each of so many months.
+        description: Keep the newest backup of each month, for this many months.
         type: int
         default: 0
   paused:
-    description: Take no backups for now.
+    description: Pause the schedule, so that it takes no backups.
     type: bool
   tenant:
-    description: A new schedule has this tenant's VMs alone. By default it has those that the caller acts for.
+    description: >-
+      Limit a new schedule to the VMs of this tenant. By default, the schedule covers the caller's
+      tenants.
     type: str
 attributes:
   check_mode:
@@ -93,7 +102,7 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Back all VMs up each night
+- name: Back up all VMs every night
   blixard.core.blixard_backup_schedule:
     name: nightly
     all: true
@@ -101,7 +110,7 @@ EXAMPLES = r"""
     time_zone: Europe/Berlin
     keep: {daily: 7, weekly: 4, monthly: 6}
 
-- name: Back the database up each hour
+- name: Back up the database every hour
   blixard.core.blixard_backup_schedule:
     name: hourly
     vms: [db1]
@@ -109,7 +118,7 @@ EXAMPLES = r"""
     every: 1h
     keep: {last: 24}
 
-- name: Remove now what is not kept
+- name: Apply the retention rules now
   blixard.core.blixard_backup_schedule:
     name: nightly
     state: pruned
@@ -127,20 +136,20 @@ schedule:
   returned: unless O(state=pruned)
   contains:
     spec:
-      description: What is said of it.
+      description: The schedule's settings.
       type: dict
     next_at_ms:
-      description: Its next turn, in Unix milliseconds; V(0) while it is paused.
+      description: Time of the next run, as Unix time in milliseconds. V(0) while the schedule is paused.
       type: int
     vms:
       description:
-        - How it stands with each VM. C(state) is V(waiting), V(due), V(running), V(failed), V(paused) or V(missing),
-          and C(message) says why.
+        - Backup status of each VM. C(state) is V(waiting), V(due), V(running), V(failed), V(paused)
+          or V(missing), and C(message) gives the reason.
       type: list
       elements: dict
       sample: [{name: db1, state: waiting, overdue: false, backup: 20270131-020000-5f3a9c01, message: ""}]
 kept:
-  description: The backups that stay, with the keys of RV(blixard.core.blixard_backup#module:backups).
+  description: The retained backups, with the keys of RV(blixard.core.blixard_backup#module:backups).
   type: list
   elements: dict
   returned: when O(state=pruned)
@@ -155,7 +164,7 @@ msg:
   returned: always
   sample: schedule nightly created
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -11,12 +11,14 @@ module: blixard_cluster
 short_description: Manage the settings of a Blixard cluster
 version_added: "0.9.0"
 description:
-  - Sets the rules for placing VMs and keeping images, raises the platform of new VMs, and balances the load.
-    Settings that are not given stay as they are.
+  - Sets the VM placement rules and image replication rules, raises the CPU baseline of new VMs, and
+    rebalances the cluster. Omitted settings keep their values.
   - To form a cluster from hosts, use the role C(blixard.core.cluster).
 options:
   placement:
-    description: How full nodes may be, and which one gets a new VM. A change moves no VM.
+    description: >-
+      Capacity limits of nodes, and the strategy that selects a node for a new VM. Changing these
+      rules does not migrate any VM.
     type: dict
     suboptions:
       strategy:
@@ -24,42 +26,46 @@ options:
         type: str
         choices: [most_free, least_free, spread]
       memory_overcommit:
-        description: Guests may have this multiple of a node's memory.
+        description: Total guest memory allowed on a node, as a multiple of the node's memory.
         type: float
       cpu_overcommit:
-        description: Virtual CPUs for each real one.
+        description: Virtual CPUs allowed per physical CPU.
         type: float
       host_memory:
-        description: Memory of each node that guests never get, in MiB or with a unit, as V(2GiB).
+        description: Memory reserved for the host on each node, in MiB or with a unit, such as V(2GiB).
         type: str
       free_disk:
-        description: Percent of each node's disk that stays free, at most 90.
+        description: Percentage of each node's disk to keep free, at most 90.
         type: float
       enforce:
-        description: Refuse VMs that do not fit. With V(false) they only cause a warning.
+        description: Reject VMs that exceed the capacity limits. If V(false), such VMs only cause a warning.
         type: bool
   images:
-    description: How the cluster keeps copies of images.
+    description: Rules for image replicas.
     type: dict
     suboptions:
       replicas:
-        description: Number of copies of each image.
+        description: Number of replicas of each image.
         type: int
       predict:
-        description: Fetch images that a node will probably need.
+        description: Prefetch images that a node is likely to need.
         type: bool
       unused_days:
-        description: Remove a spare copy after this many days without use. V(0) means never.
+        description: Remove a surplus replica after this many days without use. V(0) means never.
         type: int
       versions:
-        description: Remove a spare copy when there are this many newer versions. V(0) means never.
+        description: Remove a surplus replica when the image has this many newer versions. V(0) means never.
         type: int
   raise_platform:
-    description: Give new VMs the newest machine type and CPU that all nodes support. Existing VMs keep theirs.
+    description: >-
+      Raise the CPU baseline, so that new VMs get the newest machine type and CPU model that all
+      nodes support. Existing VMs are not changed.
     type: bool
     default: false
   balance:
-    description: Migrate VMs until the load is even. If that is already in progress, the task waits for it.
+    description: >-
+      Migrate VMs until the load is even. If a rebalance is already in progress, the task waits for
+      it.
     type: bool
     default: false
   wait:
@@ -73,7 +79,9 @@ options:
 attributes:
   check_mode:
     support: full
-    details: The cluster validates image rules only in a real run. O(balance) is planned with the current rules.
+    details: >-
+      The cluster does not validate image rules in check mode. O(balance) is planned with the
+      current rules.
   diff_mode:
     support: full
   action:
@@ -89,7 +97,7 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Spread VMs and remove unused copies of images
+- name: Spread VMs across nodes and remove unused image replicas
   blixard.core.blixard_cluster:
     placement:
       strategy: spread
@@ -97,7 +105,7 @@ EXAMPLES = r"""
     images:
       unused_days: 30
 
-- name: Even out the load
+- name: Rebalance the cluster
   blixard.core.blixard_cluster:
     balance: true
 """
@@ -115,8 +123,8 @@ images:
   sample: {replicas: 1, predict: true, unused_days: 0, versions: 0}
 operation:
   description:
-    - The operation of O(balance), as in RV(blixard.core.blixard_operation_info#module:operations). Null if
-      no VM moves.
+    - The rebalance operation, as in RV(blixard.core.blixard_operation_info#module:operations). Null
+      if no VM needs to migrate.
   type: dict
   returned: success
 msg:
@@ -125,7 +133,7 @@ msg:
   returned: always
   sample: rules for placement updated
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

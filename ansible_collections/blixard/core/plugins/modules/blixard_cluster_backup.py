@@ -8,22 +8,26 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_cluster_backup
-short_description: Write the state of a Blixard cluster to a file
+short_description: Back up the state of a Blixard cluster to a file
 version_added: "0.9.0"
 description:
-  - Writes the replicated state while everything runs, for C(blixardd --restore). It has the records of VMs, images,
-    volumes and members, and no secret in the clear.
-  - Disks, images and the directory C(/var/lib/blixard/pki) of a voter are not in it, and need a backup of their own.
-  - The task is changed if the state has changed since the file was written.
+  - Writes the replicated state of a running cluster to a file that C(blixardd --restore) can
+    restore. The file contains the records of VMs, images, volumes and nodes, and no plaintext
+    secrets.
+  - The file does not contain disks, images or the C(/var/lib/blixard/pki) directory of a voter.
+    Back these up separately.
+  - The task reports a change if the state has changed since the file was written.
 options:
   dest:
     description:
-      - The file to write, on the machine where the call is made, see O(transport). Its directory must exist.
-      - It is verified by its checksum, gets mode 0600, and replaces an older file atomically.
+      - Path of the file to write, on the host that calls the API (see O(transport)). The directory
+        must exist.
+      - The file is verified by its checksum, gets mode 0600, and atomically replaces an existing
+        file.
     type: path
     required: true
   force:
-    description: With V(false), an existing file is left as it is.
+    description: If V(false), an existing file is not overwritten.
     type: bool
     default: true
 attributes:
@@ -44,7 +48,7 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Back the state up, one file a day
+- name: Back up the cluster state to one file per day
   blixard.core.blixard_cluster_backup:
     dest: "state-{{ now(utc=true, fmt='%F') }}.backup"
     force: false
@@ -52,15 +56,15 @@ EXAMPLES = r"""
 
 RETURN = r"""
 dest:
-  description: The file.
+  description: Path of the file.
   type: str
   returned: success, unless check mode cannot compare
 size:
-  description: Its size in bytes.
+  description: Size of the file in bytes.
   type: int
   returned: success, unless check mode cannot compare
 sha256:
-  description: Its SHA-256.
+  description: SHA-256 checksum of the file.
   type: str
   returned: success, unless check mode cannot compare
 msg:
@@ -69,7 +73,7 @@ msg:
   returned: always
   sample: /srv/state.backup on node1 created
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -31,7 +31,7 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Look at the cluster
+- name: Get the cluster status
   blixard.core.blixard_cluster_info:
   register: status
 
@@ -42,7 +42,7 @@ EXAMPLES = r"""
 
 RETURN = r"""
 cluster:
-  description: The status.
+  description: The cluster status.
   type: dict
   returned: success
   contains:
@@ -63,7 +63,7 @@ cluster:
       description: Feature level that all members support.
       type: int
     can_miss:
-      description: How many more voters can fail before the cluster loses its majority.
+      description: Number of additional voters that can fail before the cluster loses quorum.
       type: int
     applied_index:
       description: Position in the replicated log.
@@ -86,11 +86,11 @@ cluster:
       description: Number of images.
       type: int
     old_disks:
-      description: Number of old disks that recovered VMs have left on their hosts.
+      description: Number of old disks that VMs left on their former hosts after a failover.
       type: int
       version_added: "0.10.0"
     old_disk_bytes:
-      description: What those take, in bytes.
+      description: Total size of the old disks in bytes.
       type: int
       version_added: "0.10.0"
     split_brains:
@@ -115,15 +115,15 @@ images:
   returned: success
   sample: {replicas: 1, predict: true, unused_days: 0, versions: 0}
 platform:
-  description: Machine type and CPU of new VMs.
+  description: The CPU baseline, which is the machine type and CPU model of new VMs.
   type: dict
   returned: success
   contains:
     current:
-      description: What they get now. Null before the first VM.
+      description: The current baseline. Null until the first VM is created.
       type: dict
     newest:
-      description: What raising the platform would give them. Null if there is nothing newer.
+      description: The baseline that raising it would select. Null if no newer baseline is available.
       type: dict
 msg:
   description: A short summary.
@@ -131,7 +131,7 @@ msg:
   returned: always
   sample: 3 nodes, 12 VMs, leader node1
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -11,7 +11,8 @@ module: blixard_domain_info
 short_description: List the libvirt domains that a Blixard node could adopt
 version_added: "0.9.0"
 description:
-  - Lists the domains of the node that is called that are no VMs of the cluster. This takes the role admin.
+  - Lists the libvirt domains that the cluster does not manage, on the node that receives the
+    request. Requires the admin role.
 options:
   name:
     description: Only the domain of this name.
@@ -34,7 +35,7 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Find the domains that are not ours
+- name: List the unmanaged domains
   blixard.core.blixard_domain_info:
   register: found
 """
@@ -47,10 +48,10 @@ domains:
   elements: dict
   contains:
     name:
-      description: Its name in libvirt.
+      description: Name of the domain in libvirt.
       type: str
     uuid:
-      description: Its UUID.
+      description: UUID of the domain.
       type: str
     vcpus:
       description: Number of virtual CPUs.
@@ -59,21 +60,21 @@ domains:
       description: Memory in MiB.
       type: int
     macs:
-      description: MAC addresses of its network cards.
+      description: MAC addresses of the network interfaces.
       type: list
       elements: str
     disk_path:
-      description: Its root disk.
+      description: Path of the root disk.
       type: str
     disk_paths:
-      description: All of its disks, the root disk first.
+      description: Paths of all disks, starting with the root disk.
       type: list
       elements: str
     problem:
-      description: Why it cannot be adopted as it is. Empty if it can.
+      description: Why the domain cannot be adopted. Empty if it can be adopted.
       type: str
     left_over:
-      description: Whether Blixard made it, for a VM that the cluster no longer has.
+      description: Whether Blixard created the domain for a VM that no longer exists in the cluster.
       type: bool
 msg:
   description: A short summary.
@@ -81,7 +82,7 @@ msg:
   returned: always
   sample: 2 domains
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -8,14 +8,16 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_image
-short_description: Manage one image of a Blixard cluster
+short_description: Manage an image of a Blixard cluster
 version_added: "0.1.0"
 description:
-  - Shares a disk image with the cluster, from a file that is uploaded or that lies on the node,
-    or from a URL that the node fetches.
-  - The disk may be raw, qcow2, vmdk, vdi, vhd or vhdx; compressed by xz, gzip, zstd or bzip2; in a tar, a zip or
-    an OVA. The node unpacks and converts it. An import that was interrupted goes on in the next run.
-  - A name and version stand for one content for ever; bytes that the cluster has are not sent again.
+  - Adds a disk image to the cluster from an uploaded file, a file on the node, or a URL that the
+    node downloads.
+  - The disk format can be raw, qcow2, vmdk, vdi, vhd or vhdx. The disk can be compressed with xz,
+    gzip, zstd or bzip2, or be inside a tar, zip or OVA archive. The node unpacks and converts the
+    disk. An interrupted import resumes on the next run.
+  - The content of an image name and version is immutable. Data that the cluster already has is not
+    uploaded again.
 options:
   name:
     description: Name of the image.
@@ -27,24 +29,25 @@ options:
     default: "1"
   state:
     description:
-      - V(present) makes sure that the image is there with this content. One that is new needs O(path),
+      - V(present) ensures that the image exists with this content. A new image requires O(path),
         O(controller_path), O(node_path) or O(url).
-      - V(absent) deletes the image, which is refused while a VM is built on it.
+      - V(absent) deletes the image. This fails while a VM is based on the image.
     type: str
     choices: [present, absent]
     default: present
   path:
     description:
-      - File to upload. It lies where the call is made, see O(transport). In a play on the nodes
-        that is the node; use O(controller_path) for a file on the controller.
-      - On the controller a relative path is looked for in the C(files) directories of the role
-        and the playbook, then in the current directory.
+      - File to upload, on the host that calls the API (see O(transport)). In a play that runs on
+        the nodes, that host is the node. Use O(controller_path) for a file on the controller.
+      - On the controller, a relative path is searched in the C(files) directories of the role and
+        the playbook, then in the current directory.
     type: path
   controller_path:
     description:
-      - File on the controller to upload, wherever the call is made. A relative path is searched like O(path).
-      - If the call is made on the target and the cluster lacks the content, the file is first copied to
-        Ansible's temporary directory there, which needs room for it.
+      - File on the controller to upload, regardless of O(transport). A relative path is searched in
+        the same way as O(path).
+      - If the target calls the API and the cluster lacks the content, the file is first copied to
+        Ansible's temporary directory on the target, which needs enough free space.
     type: path
     version_added: "0.9.0"
   node_path:
@@ -52,19 +55,20 @@ options:
     type: str
   url:
     description:
-      - An http, https or sftp URL that the node fetches. It connects to public addresses, and to those
-        that its setting C(images.allow_addresses) names.
-      - An sftp URL is C(sftp://USER@HOST[:PORT]/PATH), without a password. The node logs in with the
-        key of its setting C(images.sftp_key_file), to hosts of C(images.sftp_known_hosts_file).
-        Added in 0.2.0.
-      - Without O(checksum) or O(sha256), an image that exists under the name and version is taken for what the
-        URL leads to, and nothing is fetched. An http URL needs one of them.
+      - An http, https or sftp URL that the node downloads. The node connects only to public
+        addresses and to the addresses in its C(images.allow_addresses) setting.
+      - An sftp URL has the form C(sftp://USER@HOST[:PORT]/PATH), without a password. The node logs
+        in with the key in its C(images.sftp_key_file) setting, and only to hosts in
+        C(images.sftp_known_hosts_file). Added in 0.2.0.
+      - Without O(checksum) or O(sha256), an existing image with this name and version is assumed to
+        match the URL, and nothing is downloaded. An http URL requires one of these two options.
     type: str
     version_added: "0.2.0"
   url_username:
     description:
-      - User to log in as at the server of O(url), by HTTP basic authentication.
-      - It, O(url_password) and O(url_headers) go to no other server that this one redirects to, and are kept nowhere.
+      - User name for HTTP basic authentication at the server of O(url).
+      - The user name, O(url_password) and O(url_headers) are not stored, and are not sent to
+        another server after a redirect.
     type: str
     version_added: "0.9.0"
   url_password:
@@ -77,64 +81,75 @@ options:
     version_added: "0.9.0"
   checksum:
     description:
-      - SHA-256 or SHA-512 of the file as it is published. Other bytes are refused.
-      - Hexadecimal digits, by themselves or after C(sha256:) or C(sha512:); a line or the text of a list such as
-        C(SHA256SUMS); or the path of such a list, where the call is made. With O(url) also the https address of one.
-      - The checksum is kept with the image, so that a later run downloads and converts nothing.
+      - SHA-256 or SHA-512 checksum of the file as published. A file that does not match is
+        rejected.
+      - The value is hexadecimal digits with an optional C(sha256:) or C(sha512:) prefix, a line or
+        the content of a checksum list such as C(SHA256SUMS), or the path of such a list on the host
+        that calls the API. With O(url), the value can also be the https URL of a list.
+      - The checksum is stored with the image, so later runs skip the download and conversion.
     type: str
     version_added: "0.9.0"
   tenant:
     description:
-      - Tenant that the image belongs to. For a new one, the default is the token's own tenant, or V(default).
-      - Everybody can use the images of V(shared).
+      - Tenant that owns the image. The default for a new image is the token's tenant, or
+        V(default).
+      - All tenants can use the images of the tenant V(shared).
     type: str
     version_added: "0.4.0"
   sha256:
     description:
-      - SHA-256 of the file, in any form of O(checksum). Other bytes are refused.
-      - An image that exists under the name and version with this checksum costs one call, and its
-        source is not read. Under a new name or version the source is always read and compared, also
-        where the cluster has an image with this checksum.
-      - Without a source, the image is made from the bytes with this checksum that the node has.
+      - SHA-256 checksum of the file, in any form that O(checksum) accepts. A file that does not
+        match is rejected.
+      - If the image exists with this name, version and checksum, the task makes one API call and
+        does not read the source. For a new name or version, the source is always read and compared,
+        even if the cluster has another image with this checksum.
+      - Without a source, the image is created from data with this checksum that the node already
+        has.
     type: str
   format:
     description:
-      - Format of the image once it is unpacked; V(auto) lets the node detect it. Disks of other hypervisors become V(qcow2).
-      - With V(raw), a tar or zip archive is itself the disk.
+      - Format of the unpacked image. V(auto) lets the node detect the format. Disks of other
+        hypervisors are converted to V(qcow2).
+      - With V(raw), a tar or zip archive is not unpacked and is used as the disk.
     type: str
     choices: [auto, raw, qcow2]
     default: auto
   metadata:
     description:
-      - Texts to keep with the image. Numbers become texts.
-      - Everybody who sees the image can read them; what looks like a secret is refused.
+      - Key-value strings to store with the image. Numbers are converted to strings.
+      - Anyone who can see the image can read the metadata. Values that look like secrets are
+        rejected.
     type: dict
   replicas:
     description:
-      - On how many nodes the image is to be at least. They are spread over the nodes' labels C(region)
-        and C(zone). V(0) means as many as the cluster's rules say.
-      - Without this option, what was asked for before stays. The same goes for O(pinned) and O(prefetched).
+      - Minimum number of nodes that store the image. Replicas are spread across the node labels
+        C(region) and C(zone). V(0) uses the cluster's image rules.
+      - If this option is omitted, the current value is kept. The same applies to O(pinned) and
+        O(prefetched).
     type: int
     version_added: "0.5.0"
   pinned:
     description:
-      - Nodes that fetch the image and keep it, by name, by a label as V(KEY=VALUE), or V(all).
-      - The list replaces the old one; an empty one unpins the image everywhere.
+      - Nodes that fetch and keep the image. Each item is a node name, a label in the form
+        V(KEY=VALUE), or V(all).
+      - The list replaces the current list. An empty list unpins the image on all nodes.
     type: list
     elements: str
     version_added: "0.5.0"
   prefetched:
-    description: Nodes that fetch the image before a VM needs it, as in O(pinned). They need not keep it.
+    description: >-
+      Nodes that fetch the image before a VM needs it, in the same format as O(pinned). These nodes
+      may remove the image later.
     type: list
     elements: str
     version_added: "0.5.0"
   wait:
-    description: Whether to wait until the copies are there that these options ask for.
+    description: Wait until the requested replicas exist.
     type: bool
     default: true
     version_added: "0.5.0"
   wait_timeout:
-    description: How many seconds to wait for them.
+    description: Seconds to wait for the replicas.
     type: int
     default: 3600
     version_added: "0.5.0"
@@ -156,13 +171,13 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Share an image from a file of the controller
+- name: Upload an image from the controller
   blixard.core.blixard_image:
     name: tiny-debian
     version: "1"
     path: images/tiny-debian.qcow2
 
-- name: Share an image that lies on the node
+- name: Import an image from a file on the node
   blixard.core.blixard_image:
     name: debian
     version: "13.1"
@@ -170,14 +185,14 @@ EXAMPLES = r"""
     metadata:
       os: debian
 
-- name: Have the node fetch an image
+- name: Download an image to the node
   blixard.core.blixard_image:
     name: debian
     version: "13.1"
     url: https://cloud.debian.org/images/cloud/trixie/latest/debian-13-genericcloud-amd64.qcow2
     checksum: https://cloud.debian.org/images/cloud/trixie/latest/SHA512SUMS
 
-- name: Have the node fetch a vendor's appliance, and take the disk out of it
+- name: Download a vendor's appliance and extract its disk
   blixard.core.blixard_image:
     name: appliance
     version: "7.2"
@@ -186,7 +201,7 @@ EXAMPLES = r"""
     url_password: "{{ vendor_password }}"
     checksum: "{{ lookup('ansible.builtin.file', 'SHA256SUMS') }}"
 
-- name: Have an image on three nodes, and on every node of a zone
+- name: Store an image on three nodes and on every node of a zone
   blixard.core.blixard_image:
     name: debian
     version: "13.1"
@@ -202,7 +217,7 @@ EXAMPLES = r"""
 
 RETURN = r"""
 image:
-  description: The image's record; null when it is absent, or in check mode when it is new.
+  description: The image record. Null if the image is absent, and for a new image in check mode.
   returned: success
   type: dict
   sample:
@@ -220,29 +235,29 @@ image:
     placing: {replicas: 0, pins: [], prefetch: []}
     source: {form: vmdk in tar, sha256: 77e1c0ffee0000000000000000000000000000000000000000000000000000ff, sha512: ""}
 transferred:
-  description: Bytes that each node has given to others, when copies were waited for.
+  description: Bytes that each node sent to other nodes, if the task waited for replicas.
   returned: success
   type: dict
   contains:
     origin:
-      description: By nodes that had the image before this task.
+      description: Bytes sent by nodes that had the image before this task.
       type: dict
       sample: {demo1: 13200000}
     peers:
-      description: By nodes that gave on what had just come to them.
+      description: Bytes forwarded by nodes that had just received them.
       type: dict
       sample: {demo2: 12800000}
 diff:
-  description: The image's record before and after, as YAML texts.
+  description: The image record before and after the task, as YAML.
   returned: success
   type: dict
 msg:
-  description: One line for people.
+  description: A short summary.
   returned: always
   type: str
   sample: 13.2 MB, sha256 4be1…
 error:
-  description: What the API said, when the task failed.
+  description: Details of the error.
   returned: failure
   type: dict
   contains:
@@ -251,18 +266,26 @@ error:
       type: str
       sample: invalid_argument
     message:
-      description: One sentence.
+      description: Human-readable error message. The wording can change between versions.
       type: str
       sample: "0 is too small: at least 1"
     field:
-      description: The field of the request, or the option, that the error is about.
+      description: The request field or option that caused the error.
       type: str
       sample: spec.vcpus
+    reason:
+      description:
+        - Machine-readable cause of the error, such as V(not_ready), V(node_full) or V(fencing_required).
+          Use this value in conditions instead of matching the message.
+        - The meaning of a value never changes. Later versions add values.
+      returned: when the daemon reports a reason
+      type: str
+      version_added: 0.11.0
     retry_after:
-      description: Seconds after which to try again, if the API knows.
+      description: Seconds to wait before a retry, if the API provides a value.
       type: float
     endpoint:
-      description: Which endpoint said so; empty when none was asked.
+      description: The endpoint that returned the error. Empty if no endpoint was called.
       type: str
       sample: unix:///run/blixard/api.sock
 """

@@ -8,17 +8,18 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_image_export
-short_description: Write an image of a Blixard cluster to a file
+short_description: Export an image of a Blixard cluster to a file
 version_added: "0.9.0"
 description:
-  - Writes the image's bytes as they are stored, with holes for zeros, unless the file has them already.
+  - Writes the image to a sparse file in its stored format, unless the file already has that
+    content.
 options:
   name:
     description: Name of the image.
     type: str
     required: true
   version:
-    description: Its version. By default the newest.
+    description: Version of the image. The default is the newest version.
     type: str
 attributes:
   check_mode:
@@ -38,7 +39,7 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Keep a copy of the image
+- name: Export an image to a file
   blixard.core.blixard_image_export:
     name: debian
     dest: debian.qcow2
@@ -46,15 +47,15 @@ EXAMPLES = r"""
 
 RETURN = r"""
 dest:
-  description: The file.
+  description: Path of the file.
   type: str
   returned: success, unless check mode cannot compare
 size:
-  description: Its size in bytes.
+  description: Size of the file in bytes.
   type: int
   returned: success, unless check mode cannot compare
 sha256:
-  description: Its SHA-256.
+  description: SHA-256 checksum of the file.
   type: str
   returned: success, unless check mode cannot compare
 image:
@@ -67,7 +68,7 @@ msg:
   returned: always
   sample: debian.qcow2 on node1 created
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -14,7 +14,7 @@ description:
   - Returns the images that match all the filters given, in one call.
 options:
   name:
-    description: Name of an image. No image of that name is an empty list, not an error.
+    description: Only images with this name. The list is empty if there is none.
     type: str
   version:
     description: Only images of this version.
@@ -62,12 +62,12 @@ images:
       created_at_ms: 1790000000000
       used_by: 1
 msg:
-  description: One line for people.
+  description: A short summary.
   returned: always
   type: str
   sample: 3 images
 error:
-  description: What the API said, when the task failed.
+  description: Details of the error.
   returned: failure
   type: dict
   contains:
@@ -76,18 +76,26 @@ error:
       type: str
       sample: invalid_argument
     message:
-      description: One sentence.
+      description: Human-readable error message. The wording can change between versions.
       type: str
       sample: "0 is too small: at least 1"
     field:
-      description: The field of the request, or the option, that the error is about.
+      description: The request field or option that caused the error.
       type: str
       sample: spec.vcpus
+    reason:
+      description:
+        - Machine-readable cause of the error, such as V(not_ready), V(node_full) or V(fencing_required).
+          Use this value in conditions instead of matching the message.
+        - The meaning of a value never changes. Later versions add values.
+      returned: when the daemon reports a reason
+      type: str
+      version_added: 0.11.0
     retry_after:
-      description: Seconds after which to try again, if the API knows.
+      description: Seconds to wait before a retry, if the API provides a value.
       type: float
     endpoint:
-      description: Which endpoint said so; empty when none was asked.
+      description: The endpoint that returned the error. Empty if no endpoint was called.
       type: str
       sample: unix:///run/blixard/api.sock
 """

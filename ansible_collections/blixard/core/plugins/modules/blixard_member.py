@@ -8,12 +8,13 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_member
-short_description: Set the role of a node in a Blixard cluster, or remove it
+short_description: Set the Raft role of a Blixard node, or remove the node
 version_added: "0.9.0"
 description:
-  - Makes a node a voter, a learner or an agent, lets it lead, or removes it. This takes the role admin.
-  - The playbook C(blixard.core.bootstrap) adds nodes. C(blixard.core.remove_node) moves a node's VMs away before it
-    removes it.
+  - Changes the Raft role of a node, transfers leadership to the node, or removes the node. Requires
+    the admin role.
+  - To add nodes, use the playbook C(blixard.core.bootstrap). The playbook
+    C(blixard.core.remove_node) migrates a node's VMs before it removes the node.
 options:
   name:
     description: Name of the node.
@@ -21,28 +22,31 @@ options:
     required: true
   state:
     description:
-      - V(absent) removes the node. That is refused while only it has VMs, volumes or images, or while it has the only
-        replica of a VM whose own disks are lost or cannot be checked.
+      - V(absent) removes the node. This fails while the node holds the only copy of a VM, volume or
+        image, or the only replica of a VM whose own disks are lost or cannot be checked.
       - A warning names the VMs that lose a replica.
     type: str
     choices: [present, absent]
     default: present
   role:
     description:
-      - A V(voter) holds the log and decides, a V(learner) only holds it, and an V(agent) follows the state.
-      - By default the role stays.
+      - A V(voter) stores the Raft log and votes. A V(learner) stores the log but does not vote. An
+        V(agent) only follows the cluster state.
+      - By default, the role is not changed.
     type: str
     choices: [voter, learner, agent]
   leader:
-    description: Hand the leadership to this node. A later election may choose another.
+    description: Transfer leadership to this node. A later election may choose another leader.
     type: bool
     default: false
   data_lost:
-    description: With O(state=absent), give up for good the VMs, volumes, images and replicas that only this node has.
+    description: >-
+      With O(state=absent), permanently discard the VMs, volumes, images and replicas that only this
+      node has.
     type: bool
     default: false
   wait:
-    description: Wait until the node has a vote, or none, as its O(role) says.
+    description: Wait until the node's voting status matches O(role).
     type: bool
     default: true
   wait_timeout:
@@ -52,7 +56,7 @@ options:
 attributes:
   check_mode:
     support: partial
-    details: Shows the change, but not whether the cluster would refuse it.
+    details: Shows the change, but not whether the cluster would reject it.
   diff_mode:
     support: full
   action:
@@ -68,7 +72,7 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Let node1 vote and lead
+- name: Make node1 a voter and the leader
   blixard.core.blixard_member:
     name: node1
     role: voter
@@ -85,16 +89,16 @@ member:
       description: Name of the node.
       type: str
     role:
-      description: What it is to be.
+      description: The desired Raft role.
       type: str
     votes:
-      description: Whether it has a vote now.
+      description: Whether the node currently votes.
       type: bool
     leads:
-      description: Whether it leads.
+      description: Whether the node is the leader.
       type: bool
     state:
-      description: How the leader sees it, such as V(ready).
+      description: State of the node as observed by the leader, such as V(ready).
       type: str
 msg:
   description: A short summary.
@@ -102,7 +106,7 @@ msg:
   returned: always
   sample: member node4 updated
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -61,12 +61,12 @@ networks:
       type: str
       sample: bridge
     nodes:
-      description: Nodes that have it.
+      description: Nodes that have the network.
       type: list
       elements: str
       sample: [node1, node2]
     missing_on:
-      description: Nodes that lack it.
+      description: Nodes that lack the network.
       type: list
       elements: str
       sample: [node3]
@@ -76,7 +76,7 @@ msg:
   returned: always
   sample: 2 networks
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_node
-short_description: Empty a node, and have it take VMs again
+short_description: Cordon, drain or activate a node
 version_added: "0.8.0"
 description:
-  - Says whether a node of a Blixard cluster takes VMs, and moves its VMs elsewhere and home again.
-  - What is begun belongs to the cluster, and goes on where the task ends. A task that is run again
-    meanwhile waits for it, and begins nothing.
+  - Cordons, drains or activates a node of a Blixard cluster, and migrates VMs off the node and
+    back.
+  - The cluster runs the operation, so it continues after the task ends. If the task runs again in
+    the meantime, it waits for the existing operation and does not start another.
 options:
   name:
     description: Name of the node.
@@ -21,53 +22,58 @@ options:
     required: true
   state:
     description:
-      - V(active) takes VMs. Those that were shut down there because they could not move start again.
-      - V(cordoned) takes no new VMs, and starts none. What runs there runs on, and can be restarted.
-      - V(drained) is cordoned, and its guests are moved away. VMs that are off stay there.
+      - V(active) accepts VMs. VMs that a drain shut down because they could not migrate are started
+        again.
+      - V(cordoned) accepts no new VMs and starts no stopped VMs. Running VMs keep running and can
+        be restarted.
+      - V(drained) cordons the node and migrates its guests to other nodes. Stopped VMs stay on the
+        node.
     type: str
     choices: [active, cordoned, drained]
     default: active
   reason:
-    description: Why it takes no VMs, for people. Without it, an earlier reason stays.
+    description: Human-readable reason for the cordon or drain. If omitted, the current reason is kept.
     type: str
   unmovable:
     description:
-      - What to do with O(state=drained) where a VM cannot move, since it has a device of its host, or
-        no other node can take it.
-      - V(refuse) begins nothing, and names each such VM with its reasons.
-      - V(shut_down) shuts it down, and starts it again when the node takes VMs.
-      - V(leave) has it run on where it is.
+      - With O(state=drained), how to handle a VM that cannot migrate because it uses a host device
+        or because no other node can host it.
+      - V(refuse) does not start the drain, and lists each such VM with the reasons.
+      - V(shut_down) shuts the VM down, and starts it again when the node becomes active.
+      - V(leave) keeps the VM running on the node.
     type: str
     choices: [refuse, shut_down, leave]
     default: refuse
   return_vms:
     description:
-      - Which VMs to bring back with O(state=active).
-      - V(pinned) are those that were put on the node by name, V(all) are also those that its last drain
-        moved away.
-      - A VM that cannot come back stays where it runs, and the task warns of it.
+      - Which VMs to migrate back with O(state=active).
+      - V(pinned) selects the VMs that were explicitly placed on this node. V(all) also selects the
+        VMs that the node's last drain migrated away.
+      - A VM that cannot migrate back keeps running on its current node, and the task prints a
+        warning.
     type: str
     choices: [none, pinned, all]
     default: none
   at_once:
-    description: So many VMs move at a time; V(0) stands for as many as the nodes' settings allow.
+    description: Maximum number of concurrent migrations. V(0) means as many as the nodes' settings allow.
     type: int
     default: 0
   force:
-    description: Move VMs though they had better not move as things are. What must not be is refused all the same.
+    description: Migrate VMs even if advisory checks fail. Mandatory checks still apply.
     type: bool
     default: false
   deadline:
     description:
-      - Seconds after which the cluster gives up moving VMs, and the task fails. V(0) stands for never.
+      - Seconds after which the cluster stops migrating VMs and the task fails. V(0) means no
+        deadline.
     type: float
     default: 0.0
   wait:
-    description: Wait until the VMs have moved.
+    description: Wait until the VMs have migrated.
     type: bool
     default: true
   wait_timeout:
-    description: Seconds to wait for that before the task fails. The cluster goes on.
+    description: Seconds to wait before the task fails. The operation continues after a timeout.
     type: float
     default: 3600.0
 attributes:
@@ -89,19 +95,19 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Empty node1
+- name: Drain node1
   blixard.core.blixard_node:
     name: node1
     state: drained
     reason: new memory
 
-- name: Give it its VMs back
+- name: Activate node1 and migrate its pinned VMs back
   blixard.core.blixard_node:
     name: node1
     state: active
     return_vms: pinned
 
-- name: Empty a node with a VM that has a device of it, within half an hour
+- name: Drain a node within 30 minutes, and shut down VMs that cannot migrate
   blixard.core.blixard_node:
     name: node2
     state: drained
@@ -111,39 +117,40 @@ EXAMPLES = r"""
 
 RETURN = r"""
 node:
-  description: The node when the task was over; in check mode, as it is.
+  description: The node after the task. In check mode, the node in its current state.
   returned: success
   type: dict
   contains:
     name:
-      description: Its name in the cluster.
+      description: Name of the node in the cluster.
       type: str
       sample: node1
     state:
       description:
-        - V(active), V(cordoned) where it takes no new VMs and starts none, V(draining) while they
-          leave, V(drained) where no guest is on.
+        - V(active), V(cordoned) (accepts and starts no VMs), V(draining) (VMs are migrating away)
+          or V(drained) (no guest is running).
       type: str
       sample: drained
     reason:
-      description: Why it takes no VMs.
+      description: Reason for the cordon or drain.
       type: str
       sample: new memory
     version:
-      description: Version of its daemon.
+      description: Version of the node's daemon.
       type: str
       sample: 0.8.0
     vms:
-      description: How many VMs are on it.
+      description: Number of VMs on the node.
       type: int
       sample: 0
     labels:
-      description: Its labels.
+      description: Labels of the node.
       type: dict
       sample: {rack: a1}
     load:
       description:
-        - What guests that are on, coming or due home take of it, and the most that they may take.
+        - The node's capacity, and the resources allocated to guests that are running on the node,
+          migrating to it or due to return to it.
       type: dict
       sample:
         memory_mib: 4352
@@ -154,42 +161,44 @@ node:
         free_disk_mib: 300120
 operation:
   description:
-    - The operation that moves the VMs, as it was seen last; null where none had to move.
-    - In check mode it is the one that would begin. It has no id.
+    - Last observed status of the operation that migrates the VMs. Null if no VM had to migrate.
+    - In check mode, this is the planned operation, which has no ID.
   returned: success
   type: dict
   contains:
     id:
-      description: What C(blixard operation follow) and C(blixard operation cancel) take.
+      description: ID of the operation, for C(blixard operation follow) and C(blixard operation cancel).
       type: str
       sample: 5f0c91aa
     kind:
-      description: V(migrate_vm), or with several VMs V(drain_node), V(return_vms) or V(balance_cluster).
+      description: >-
+        V(migrate_vm) for one VM. V(drain_node), V(return_vms) or V(balance_cluster) for several
+        VMs.
       type: str
       sample: drain_node
     state:
-      description: How far it is. V(completed), V(failed) and V(cancelled) are its ends.
+      description: State of the operation. The final states are V(completed), V(failed) and V(cancelled).
       type: str
       sample: completed
     source:
-      description: Node that VMs leave.
+      description: The source node.
       type: str
       sample: node1
     target:
-      description: Node that VMs go to; empty where each has its own.
+      description: The target node. Empty if each VM has its own target.
       type: str
       sample: ""
     message:
-      description: What it waits for, or why it failed.
+      description: What the operation is waiting for, or why it failed.
       type: str
       sample: ""
     notes:
-      description: What follows from it, and what was overridden.
+      description: Side effects of the operation, and the checks that were overridden.
       type: list
       elements: str
       sample: []
     steps:
-      description: What becomes of each VM, in this order, where it is about several.
+      description: For an operation on several VMs, the step for each VM, in order.
       type: list
       elements: dict
       sample:
@@ -201,20 +210,22 @@ operation:
           operation: 5f0c91ab
           bytes: 1288490188
     seconds_left:
-      description: Seconds that the rest will take; 0 where that is not known.
+      description: Estimated remaining time in seconds, or 0 if unknown.
       type: int
       sample: 0
 diff:
-  description: The node's state, and where its VMs are, before and after, as YAML texts.
+  description: The node's state and the location of its VMs before and after the task, as YAML.
   returned: success
   type: dict
 msg:
-  description: One line for people, then one for each VM. In check mode they have bytes and time, as far as they are known.
+  description: >-
+    A summary line, followed by one line per VM. In check mode, the lines include size and time
+    estimates if available.
   returned: always
   type: str
-  sample: "node1 is drained: 1 VM left in 12.3 s\nweb1 to node2: 1.2 GiB"
+  sample: "node1 is drained: 1 VM migrated in 12.3 s\nweb1 to node2: 1.2 GiB"
 error:
-  description: What the API said, when the task failed.
+  description: Details of the error.
   returned: failure
   type: dict
   contains:
@@ -223,18 +234,26 @@ error:
       type: str
       sample: failed_precondition
     message:
-      description: One sentence.
+      description: Human-readable error message. The wording can change between versions.
       type: str
-      sample: "node node1 cannot be emptied, and nothing has begun: VM gpu1: it has a device of its host"
+      sample: "node node1 cannot be drained, and no migration was started: VM gpu1: ..."
     field:
-      description: The field of the request, or the option, that the error is about.
+      description: The request field or option that caused the error.
       type: str
       sample: unmovable
+    reason:
+      description:
+        - Machine-readable cause of the error, such as V(not_ready), V(node_full) or V(fencing_required).
+          Use this value in conditions instead of matching the message.
+        - The meaning of a value never changes. Later versions add values.
+      returned: when the daemon reports a reason
+      type: str
+      version_added: 0.11.0
     retry_after:
-      description: Seconds after which to try again, if the API knows.
+      description: Seconds to wait before a retry, if the API provides a value.
       type: float
     endpoint:
-      description: Which endpoint said so; empty when none was asked.
+      description: The endpoint that returned the error. Empty if no endpoint was called.
       type: str
       sample: unix:///run/blixard/api.sock
 """

@@ -11,24 +11,24 @@ module: blixard_node_info
 short_description: List the nodes of a Blixard cluster
 version_added: "0.8.0"
 description:
-  - Returns the nodes, whether they take VMs, how full they are, and what the cluster sees of them as
-    its members.
+  - Returns the nodes with their scheduling state, load and Raft membership status.
 options:
   name:
-    description: Name of a node. No node of that name is an empty list, not an error.
+    description: Only the node with this name. The list is empty if there is none.
     type: str
   wait:
     description:
-      - Wait until the nodes that are listed answer, and have all that the cluster has decided.
-      - The node that is asked has to serve as well, which it does once its hypervisor answers.
+      - Wait until the listed nodes are reachable and have caught up with the Raft log.
+      - The node that receives the request must also be ready, which requires that its hypervisor
+        responds.
     type: bool
     default: false
   can_miss:
-    description: With O(wait), wait also until the cluster could do without so many of its voters.
+    description: With O(wait), also wait until the cluster can lose this many voters without losing quorum.
     type: int
     default: 0
   wait_timeout:
-    description: Seconds to wait before the task fails, and says what was still missing.
+    description: Seconds to wait before the task fails. The error names the conditions that were not met.
     type: float
     default: 300.0
 attributes:
@@ -52,12 +52,12 @@ EXAMPLES = r"""
   blixard.core.blixard_node_info:
   register: known
 
-- name: Show which take no VMs
+- name: Show the nodes that accept no VMs
   ansible.builtin.debug:
     msg: "{{ item.name }} is {{ item.state }}: {{ item.reason }}"
   loop: "{{ known.nodes | rejectattr('state', 'eq', 'active') }}"
 
-- name: Wait until node1 is back
+- name: Wait until node1 is ready
   blixard.core.blixard_node_info:
     name: node1
     wait: true
@@ -72,34 +72,35 @@ nodes:
   elements: dict
   contains:
     name:
-      description: Its name in the cluster.
+      description: Name of the node in the cluster.
       type: str
       sample: node1
     state:
       description:
-        - V(active), V(cordoned) where it takes no new VMs and starts none, V(draining) while they
-          leave, V(drained) where no guest is on.
+        - V(active), V(cordoned) (accepts and starts no VMs), V(draining) (VMs are migrating away)
+          or V(drained) (no guest is running).
       type: str
       sample: drained
     reason:
-      description: Why it takes no VMs.
+      description: Reason for the cordon or drain.
       type: str
       sample: new memory
     version:
-      description: Version of its daemon.
+      description: Version of the node's daemon.
       type: str
       sample: 0.8.0
     vms:
-      description: How many VMs are on it.
+      description: Number of VMs on the node.
       type: int
       sample: 0
     labels:
-      description: Its labels.
+      description: Labels of the node.
       type: dict
       sample: {rack: a1}
     load:
       description:
-        - What guests that are on, coming or due home take of it, and the most that they may take.
+        - The node's capacity, and the resources allocated to guests that are running on the node,
+          migrating to it or due to return to it.
       type: dict
       sample:
         memory_mib: 4352
@@ -109,7 +110,7 @@ nodes:
         disk_mib: 476000
         free_disk_mib: 300120
     member:
-      description: What the member that leads sees of it.
+      description: Raft membership status of the node, as observed by the leader.
       type: dict
       sample:
         name: node1
@@ -122,17 +123,17 @@ nodes:
         address: node1:7002
         version: 0.8.0
 can_miss:
-  description: How many more voters could be away before the cluster can decide nothing.
+  description: Number of additional voters that can fail before the cluster loses quorum.
   returned: success
   type: int
   sample: 1
 msg:
-  description: One line for people.
+  description: A short summary.
   returned: always
   type: str
   sample: 3 nodes
 error:
-  description: What the API said, when the task failed.
+  description: Details of the error.
   returned: failure
   type: dict
   contains:
@@ -141,18 +142,26 @@ error:
       type: str
       sample: failed_precondition
     message:
-      description: One sentence.
+      description: Human-readable error message. The wording can change between versions.
       type: str
-      sample: "after 300 s node2 lacks 1201 entries of the log"
+      sample: "timed out after 300 s: node2 is 1201 log entries behind"
     field:
-      description: The field of the request, or the option, that the error is about.
+      description: The request field or option that caused the error.
       type: str
       sample: ""
+    reason:
+      description:
+        - Machine-readable cause of the error, such as V(not_ready), V(node_full) or V(fencing_required).
+          Use this value in conditions instead of matching the message.
+        - The meaning of a value never changes. Later versions add values.
+      returned: when the daemon reports a reason
+      type: str
+      version_added: 0.11.0
     retry_after:
-      description: Seconds after which to try again, if the API knows.
+      description: Seconds to wait before a retry, if the API provides a value.
       type: float
     endpoint:
-      description: Which endpoint said so; empty when none was asked.
+      description: The endpoint that returned the error. Empty if no endpoint was called.
       type: str
       sample: unix:///run/blixard/api.sock
 """

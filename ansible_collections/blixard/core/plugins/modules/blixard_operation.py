@@ -11,25 +11,30 @@ module: blixard_operation
 short_description: Cancel or resolve an operation of a Blixard cluster
 version_added: "0.9.0"
 description:
-  - Ends a move, a drain or a balancing that is under way. One that is over is left as it is.
+  - Cancels or resolves a migration, drain or rebalance that is in progress. A finished operation is
+    not changed.
 options:
   id:
-    description: Id of the operation.
+    description: ID of the operation.
     type: str
     required: true
   state:
     description:
-      - V(cancelled) stops it. A VM that has been switched to its new node stays there.
-      - V(resolved) lets a guest go on that waits, paused, at its new node for word from a host that is gone.
+      - V(cancelled) stops the operation. A VM that has already switched over to its target node
+        stays there.
+      - V(resolved) finishes a migration whose source host is down. The guest, which is paused on
+        the target node, resumes there.
     type: str
     choices: [cancelled, resolved]
     required: true
   host_is_off:
-    description: Says that the old host is known to be off. O(state=resolved) needs it, or the guest could run twice.
+    description: >-
+      Confirm that the source host is powered off (fenced). Required for O(state=resolved), because
+      the guest could otherwise run twice.
     type: bool
     default: false
   wait:
-    description: Wait until the operation is over.
+    description: Wait until the operation has finished.
     type: bool
     default: true
   wait_timeout:
@@ -39,7 +44,7 @@ options:
 attributes:
   check_mode:
     support: partial
-    details: Shows the change, but not whether the cluster would refuse it.
+    details: Shows the change, but not whether the cluster would reject it.
   diff_mode:
     support: full
   action:
@@ -55,12 +60,12 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Find what is under way
+- name: List the running operations
   blixard.core.blixard_operation_info:
     running: true
   register: found
 
-- name: Cancel it
+- name: Cancel the operations
   blixard.core.blixard_operation:
     id: "{{ item }}"
     state: cancelled
@@ -78,7 +83,7 @@ msg:
   returned: always
   sample: operation 0000002a is cancelled
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -11,28 +11,28 @@ module: blixard_operation_info
 short_description: List the operations of a Blixard cluster
 version_added: "0.8.0"
 description:
-  - Returns the operations that match all the filters given, the newest first. Moves of VMs are
-    operations, and so are drains of nodes.
+  - Returns the operations that match all given filters, newest first. Examples of operations are VM
+    migrations and node drains.
 options:
   id:
-    description: Id of an operation.
+    description: Only the operation with this ID.
     type: str
   vm:
-    description: Only moves of this VM.
+    description: Only migrations of this VM.
     type: str
   node:
-    description: Only what comes from this node, or goes there.
+    description: Only operations that have this node as their source or target.
     type: str
   running:
-    description: Only those that are not over.
+    description: Only operations that have not finished.
     type: bool
     default: false
   wait:
-    description: Wait until they are over, whatever their outcome.
+    description: Wait until the operations have finished, regardless of their outcome.
     type: bool
     default: false
   wait_timeout:
-    description: Seconds to wait for that before the task fails. The operations go on.
+    description: Seconds to wait before the task fails. The operations continue after a timeout.
     type: float
     default: 3600.0
 attributes:
@@ -53,21 +53,21 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Begin to empty node1
+- name: Start draining node1
   blixard.core.blixard_node:
     name: node1
     state: drained
     wait: false
   register: begun
 
-- name: Wait until it is over
+- name: Wait until the drain has finished
   blixard.core.blixard_operation_info:
     id: "{{ begun.operation.id }}"
     wait: true
   register: drain
   failed_when: drain is failed or drain.operations[0].state != 'completed'
 
-- name: List what moves
+- name: List the running operations
   blixard.core.blixard_operation_info:
     running: true
 """
@@ -80,36 +80,38 @@ operations:
   elements: dict
   contains:
     id:
-      description: What C(blixard operation follow) and C(blixard operation cancel) take.
+      description: ID of the operation, for C(blixard operation follow) and C(blixard operation cancel).
       type: str
       sample: 5f0c91aa
     kind:
-      description: V(migrate_vm), or with several VMs V(drain_node), V(return_vms) or V(balance_cluster).
+      description: >-
+        V(migrate_vm) for one VM. V(drain_node), V(return_vms) or V(balance_cluster) for several
+        VMs.
       type: str
       sample: drain_node
     state:
-      description: How far it is. V(completed), V(failed) and V(cancelled) are its ends.
+      description: State of the operation. The final states are V(completed), V(failed) and V(cancelled).
       type: str
       sample: completed
     source:
-      description: Node that VMs leave.
+      description: The source node.
       type: str
       sample: node1
     target:
-      description: Node that VMs go to; empty where each has its own.
+      description: The target node. Empty if each VM has its own target.
       type: str
       sample: ""
     message:
-      description: What it waits for, or why it failed.
+      description: What the operation is waiting for, or why it failed.
       type: str
       sample: ""
     notes:
-      description: What follows from it, and what was overridden.
+      description: Side effects of the operation, and the checks that were overridden.
       type: list
       elements: str
       sample: []
     steps:
-      description: What becomes of each VM, in this order, where it is about several.
+      description: For an operation on several VMs, the step for each VM, in order.
       type: list
       elements: dict
       sample:
@@ -121,15 +123,15 @@ operations:
           operation: 5f0c91ab
           bytes: 1288490188
     seconds_left:
-      description: Seconds that the rest will take; 0 where that is not known.
+      description: Estimated remaining time in seconds, or 0 if unknown.
       type: int
       sample: 0
     name:
-      description: Name of the VM that is moved; empty where it is about several.
+      description: Name of the migrating VM. Empty for an operation on several VMs.
       type: str
       sample: web1
     progress:
-      description: What was copied, and has to be.
+      description: Progress of the data transfer.
       type: dict
       sample:
         bytes_done: 1288490188
@@ -137,7 +139,7 @@ operations:
         bytes_per_second: 0
         downtime_ms: 240
     part_of:
-      description: Id of the operation that this one belongs to.
+      description: ID of the parent operation.
       type: str
       sample: 5f0c91a9
     waits_for:
@@ -145,12 +147,12 @@ operations:
       type: str
       sample: node1
 msg:
-  description: One line for people.
+  description: A short summary.
   returned: always
   type: str
   sample: 2 operations
 error:
-  description: What the API said, when the task failed.
+  description: Details of the error.
   returned: failure
   type: dict
   contains:
@@ -159,18 +161,26 @@ error:
       type: str
       sample: failed_precondition
     message:
-      description: One sentence.
+      description: Human-readable error message. The wording can change between versions.
       type: str
       sample: "operation 5f0c91aa was transferring after 3600 s"
     field:
-      description: The field of the request, or the option, that the error is about.
+      description: The request field or option that caused the error.
       type: str
       sample: ""
+    reason:
+      description:
+        - Machine-readable cause of the error, such as V(not_ready), V(node_full) or V(fencing_required).
+          Use this value in conditions instead of matching the message.
+        - The meaning of a value never changes. Later versions add values.
+      returned: when the daemon reports a reason
+      type: str
+      version_added: 0.11.0
     retry_after:
-      description: Seconds after which to try again, if the API knows.
+      description: Seconds to wait before a retry, if the API provides a value.
       type: float
     endpoint:
-      description: Which endpoint said so; empty when none was asked.
+      description: The endpoint that returned the error. Empty if no endpoint was called.
       type: str
       sample: unix:///run/blixard/api.sock
 """

@@ -26,7 +26,7 @@ options:
 attributes:
   check_mode:
     support: full
-    details: Returns at once for the empty ID of an operation that is only planned.
+    details: Returns immediately for a planned operation, whose ID is empty.
   diff_mode:
     support: N/A
     details: This module changes nothing.
@@ -50,7 +50,7 @@ EXAMPLES = r"""
     wait: false
   register: move
 
-- name: Wait for it
+- name: Wait for the migration
   blixard.core.blixard_operation_wait:
     id: "{{ move.operation.id }}"
   when: move.operation is not none
@@ -69,7 +69,7 @@ msg:
   returned: always
   sample: operation 0000000a completed in 12.3 s
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -12,7 +12,7 @@ short_description: Manage an access policy of a Blixard cluster
 version_added: "0.9.0"
 description:
   - Stores or removes Cedar policies under a name. They apply as soon as the task returns.
-  - See C(docs/permissions.md) in the repository for what they can say.
+  - See C(docs/permissions.md) in the repository for how to write policies.
 options:
   name:
     description: Name of the policy.
@@ -52,7 +52,7 @@ EXAMPLES = r"""
       forbid (principal, action == Action::"VmService/ExecInVm", resource)
       when { resource.tenant == "acme" };
 
-- name: Allow it again
+- name: Remove the policy
   blixard.core.blixard_policy:
     name: no-exec
     state: absent
@@ -65,10 +65,10 @@ policy:
   returned: success
   contains:
     name:
-      description: Its name.
+      description: Name of the policy.
       type: str
     text:
-      description: Its text.
+      description: Cedar source of the policy.
       type: str
     built_in:
       description: Always V(false).
@@ -82,7 +82,7 @@ msg:
   returned: always
   sample: policy no-exec created
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

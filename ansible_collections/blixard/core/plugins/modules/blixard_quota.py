@@ -11,15 +11,17 @@ module: blixard_quota
 short_description: Manage a tenant's quota in a Blixard cluster
 version_added: "0.9.0"
 description:
-  - Limits what a tenant may have. V(0) means no limit. A tenant that is above a new limit keeps what it has.
-  - Limits that are not given stay as they are; a new quota takes them from the default quota. Without any
-    limit the task changes nothing. Use M(blixard.core.blixard_quota_info) to read limits and usage.
-  - Needs Blixard 0.9.0 or later.
+  - Sets the resource limits of a tenant. V(0) means no limit. A tenant that exceeds a new limit
+    keeps its existing resources.
+  - Omitted limits keep their values, and a new quota copies them from the default quota. If no
+    limit is given, the task changes nothing. Use M(blixard.core.blixard_quota_info) to read limits
+    and usage.
+  - Requires Blixard 0.9.0 or later.
 options:
   tenant:
     description:
-      - Name of the tenant. V(*) is the default quota, for all tenants without their own except V(default) and
-        V(shared).
+      - Name of the tenant. V(*) is the default quota, which applies to all tenants that have no
+        quota of their own, except V(default) and V(shared).
     type: str
     required: true
   state:
@@ -34,10 +36,10 @@ options:
     description: Total virtual CPUs.
     type: int
   memory:
-    description: Total memory, in MiB or with a unit, as V(64GiB).
+    description: Total memory, in MiB or with a unit, such as V(64GiB).
     type: str
   disk:
-    description: Total disk space, in MiB or with a unit, as V(1TiB).
+    description: Total disk space, in MiB or with a unit, such as V(1TiB).
     type: str
   images:
     description: Number of images.
@@ -46,7 +48,8 @@ options:
     description: Number of backups in each backup store.
     type: int
   backup_size:
-    description: Total size of the disks in the backups of each store, in MiB or with a unit, as V(10TiB).
+    description: >-
+      Total size of the disks in the backups of each store, in MiB or with a unit, such as V(10TiB).
     type: str
 attributes:
   check_mode:
@@ -66,13 +69,13 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Limit a team
+- name: Set the quota of a tenant
   blixard.core.blixard_quota:
     tenant: acme
     vms: 20
     memory: 64GiB
 
-- name: Remove its quota
+- name: Remove the quota
   blixard.core.blixard_quota:
     tenant: acme
     state: absent
@@ -88,21 +91,23 @@ quota:
       description: Name of the tenant.
       type: str
     own:
-      description: Whether it has a quota of its own.
+      description: Whether the tenant has its own quota.
       type: bool
     limits:
       description: The limits that apply. Check mode shows the old ones for a removal.
       type: dict
       sample: {vms: 20, vcpus: 0, memory_mib: 65536, disk_mib: 0, images: 0}
     used:
-      description: What it uses, with the same keys.
+      description: The tenant's usage, with the same keys as the limits.
       type: dict
     backup_limits:
       description: The limits for each backup store.
       type: dict
       sample: {backups: 100, backup_mib: 0}
     backup_used:
-      description: What it uses in its fullest store. Null without a backup limit, after a change, and if unknown.
+      description: >-
+        The tenant's usage in the store where it is highest. Null if there is no backup limit, after
+        a change, or if the usage is unknown.
       type: dict
 msg:
   description: A short summary.
@@ -110,7 +115,7 @@ msg:
   returned: always
   sample: quota of acme created
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -16,44 +16,46 @@ description:
     either C(no_log) set or O(dest).
 options:
   name:
-    description: Who or what uses the token. Only one valid token can have this name.
+    description: Name of the token's user or purpose. Only one valid token can have this name.
     type: str
     required: true
   state:
-    description: V(absent) revokes the token at once. It does not remove O(dest).
+    description: V(absent) revokes the token immediately. It does not remove O(dest).
     type: str
     choices: [present, absent]
     default: present
   role:
-    description: What the token may do. Required for O(state=present).
+    description: The role that the token grants. Required for O(state=present).
     type: str
     choices: [admin, operator, viewer, auditor, metrics]
   tenants:
     description:
-      - Tenants that it may act for; an empty list means all. By default a new token gets the caller's, and an
-        existing one keeps its own.
+      - Tenants that the token can access. An empty list means all tenants. By default, a new token
+        gets the caller's tenants and an existing token keeps its tenants.
     type: list
     elements: str
   delegated:
-    description: Whether its role also covers the tokens and audit records of O(tenants).
+    description: Whether the token's role also covers the tokens and audit records of O(tenants).
     type: bool
   ttl:
     description:
-      - How long a new token is valid, in seconds or with a unit, as V(12h) or V(30d). By default it does not
-        expire. It is not compared with an existing token.
+      - Lifetime of a new token, in seconds or with a unit, such as V(12h) or V(30d). By default,
+        the token does not expire. This option is not compared with an existing token.
     type: str
   regenerate:
     description:
-      - A token cannot be changed, only revoked and replaced by one with a new secret.
-      - V(if_different) does that if O(role), O(tenants) or O(delegated) differ, or if O(dest) does not hold
-        its secret. V(never) fails in these cases. V(always) replaces it on every run.
+      - When to replace an existing token. A token cannot be modified, so it is revoked and a token
+        with a new secret is created.
+      - V(if_different) replaces the token if O(role), O(tenants) or O(delegated) differ, or if
+        O(dest) does not contain its secret. V(never) fails in these cases. V(always) replaces the
+        token on every run.
     type: str
     choices: [never, if_different, always]
     default: never
   dest:
     description:
-      - Write the secret to this file, with mode 0600, instead of returning it. The file is on the machine
-        where the call is made, see O(transport).
+      - Write the secret to this file, with mode 0600, instead of returning it. The file is on the
+        host that calls the API (see O(transport)).
     type: path
 attributes:
   check_mode:
@@ -97,7 +99,9 @@ EXAMPLES = r"""
 
 RETURN = r"""
 secret:
-  description: What callers give as O(token). Null unless this task created the token, and with O(dest).
+  description: >-
+    The secret that callers pass as O(token). Null if this task did not create the token, or if
+    O(dest) is set.
   type: str
   returned: success
 token:
@@ -119,7 +123,7 @@ msg:
   returned: always
   sample: token ci created
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -8,183 +8,195 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_vm
-short_description: Manage one virtual machine of a Blixard cluster
+short_description: Manage a virtual machine of a Blixard cluster
 version_added: "0.1.0"
 description:
-  - Creates, changes, starts, pauses, restarts, stops or deletes a VM, and waits until it is so.
-  - The cluster itself compares what is asked with what is there, so check mode and diff show
-    what would be done, and options that are not given stay as they are.
+  - Creates, updates, starts, pauses, restarts, stops or deletes a VM, and waits until the VM has
+    reached the desired state.
+  - The cluster compares the desired state with the current state, so check mode and diff mode show
+    the changes that it would make. Omitted options keep their values.
 options:
   name:
-    description: Name of the VM; the key by which it is found again.
+    description: Name of the VM. The name identifies the VM in later tasks.
     type: str
     required: true
   state:
     description:
-      - V(present) makes sure that the VM exists and leaves its power alone; a new VM is not started.
-      - V(started) and V(stopped) also make sure that it exists, which needs O(image) for a new VM.
-      - V(running) is another name for V(started). Added in version 0.11.0.
-      - V(paused) makes sure that a VM that runs is paused. It keeps its memory, and V(started) lets
-        it go on. A VM that is off cannot be paused. Added in version 0.2.0.
-      - V(restarted) shuts the guest down, within O(stop_timeout) or, with O(force=true), at once,
-        and starts it again; a VM that is off is started. It is the one state that acts each time,
+      - V(present) ensures that the VM exists and does not change its power state. A new VM is not
+        started.
+      - V(started) and V(stopped) also ensure that the VM exists. A new VM requires O(image).
+      - V(running) is an alias of V(started). Added in version 0.11.0.
+      - V(paused) pauses a running VM. The VM keeps its memory, and V(started) resumes it. A stopped
+        VM cannot be paused. Added in version 0.2.0.
+      - V(restarted) shuts the guest down within O(stop_timeout), or immediately with O(force=true),
+        and starts it again. A stopped VM is started. This is the only state that is not idempotent,
         so the task always reports a change. Added in version 0.2.0.
-      - V(absent) deletes the VM with its root disk and keeps its volumes. A guest that runs is shut down first, within
-        O(stop_timeout) or, with O(force=true), at once.
+      - V(absent) deletes the VM and its root disk, and keeps its volumes. A running guest is first
+        shut down within O(stop_timeout), or immediately with O(force=true).
     type: str
     choices: [present, absent, started, stopped, paused, restarted, running]
     default: present
   image:
-    description: Image to make the disk from, as V(name:version). Needed for a new VM.
+    description: Image for the root disk, in the form V(name:version). Required for a new VM.
     type: str
   tenant:
     description:
-      - Tenant that the VM belongs to. For a new one, the default is the token's own tenant, or V(default).
-      - A VM of another tenant is refused; O(new_tenant) moves one. A clone belongs to the tenant of the
-        VM that it is a copy of.
+      - Tenant that owns the VM. The default for a new VM is the token's tenant, or V(default).
+      - The task fails if the VM belongs to another tenant. Use O(new_tenant) to transfer a VM. A
+        clone belongs to the tenant of its source VM.
     type: str
     version_added: "0.4.0"
   vcpus:
     description:
       - Number of virtual CPUs.
-      - A running guest takes up more of them at once, up to O(max_vcpus). Fewer, or more than
-        that, take effect at its next start.
+      - An increase up to O(max_vcpus) is hot-plugged into a running guest. A decrease, or an
+        increase beyond that limit, takes effect at the next start.
     type: int
     aliases: [cores]
   memory:
     description:
-      - Memory in MiB, or with a unit, as V(512MiB) or V(2GiB).
-      - A running guest with O(max_memory) follows at once, up to that; without it, at its next
-        start. It follows by its balloon driver, which Linux has.
+      - Memory in MiB or with a unit, such as V(512MiB) or V(2GiB).
+      - If O(max_memory) is set, a change up to that limit applies to a running guest immediately.
+        This uses the guest's balloon driver, which Linux includes. Without O(max_memory), a change
+        takes effect at the next start.
     type: str
     aliases: [memory_mib]
   max_vcpus:
     description:
-      - How many virtual CPUs the guest can have without a restart; V(0) stands for O(vcpus).
-        Changes take effect at the next start. Added in version 0.2.0.
+      - Maximum number of virtual CPUs that the guest can have without a restart. V(0) means the
+        same as O(vcpus). Changes take effect at the next start. Added in version 0.2.0.
     type: int
   max_memory:
     description:
-      - How much memory the guest can have without a restart, as in O(memory); V(0) stands for
-        O(memory). The node must have it. Changes take effect at the next start. Added in version
-        0.2.0.
+      - Maximum memory that the guest can have without a restart, in the same format as O(memory).
+        V(0) means the same as O(memory). The node must have this much memory. Changes take effect
+        at the next start. Added in version 0.2.0.
     type: str
     aliases: [max_memory_mib]
   firmware:
     description:
-      - What starts the guest's boot loader; the image must suit it. Changes take effect at the
-        next start. Added in version 0.2.0.
-      - The cluster makes it V(bios) for a new VM when it is not given.
+      - Boot firmware, which the image must support. Changes take effect at the next start. Added in
+        version 0.2.0.
+      - The default for a new VM is V(bios).
     type: str
     choices: [bios, uefi]
   graphics:
     description:
-      - The guest's screen. With V(vnc), C(blixard vm display) shows it to a VNC viewer; nothing
-        listens on the node. Changes take effect at the next start. Added in version 0.2.0.
-      - The cluster makes it V(none) for a new VM when it is not given.
+      - The guest's display. With V(vnc), C(blixard vm display) connects a VNC viewer to the
+        display, and no port is opened on the node. Changes take effect at the next start. Added in
+        version 0.2.0.
+      - The default for a new VM is V(none).
     type: str
     choices: [none, vnc]
   os:
     description:
-      - What the guest runs. A new Windows VM gets 2 CPUs, 4 GiB, UEFI, a screen, SATA, e1000e,
-        local time and Hyper-V features, V(windows-11) a TPM and secure boot too, except where other
-        options say otherwise. On an existing VM it sets nothing else.
-      - The cluster makes it V(other) for a new VM when it is not given.
+      - The guest operating system. A new Windows VM defaults to 2 CPUs, 4 GiB of memory, UEFI, a
+        display, SATA, e1000e, local time and Hyper-V features. V(windows-11) also defaults to a TPM
+        and secure boot. Other options override these defaults. On an existing VM, this option
+        changes no other setting.
+      - The default for a new VM is V(other).
     type: str
     choices: [other, linux, windows-10, windows-11, windows-server]
     version_added: 0.9.0
   disk_bus:
     description:
-      - How the root disk and the volumes are connected. V(scsi) is virtio-scsi. V(sata) needs no
-        driver, and takes volumes only while the VM is off. Changes take effect at the next start.
-      - The cluster makes it V(virtio) for a new VM when neither it nor O(os) is given.
+      - Bus of the root disk and the volumes. V(scsi) is virtio-scsi. V(sata) needs no guest driver,
+        but volumes can be attached only while the VM is stopped. Changes take effect at the next
+        start.
+      - The default for a new VM is V(virtio), unless O(os) selects another bus.
     type: str
     choices: [virtio, sata, scsi]
     version_added: 0.9.0
   nic_model:
     description:
-      - What the network cards are. Changes take effect at the next start.
-      - The cluster makes it V(virtio) for a new VM when neither it nor O(os) is given.
+      - Model of the network interfaces. Changes take effect at the next start.
+      - The default for a new VM is V(virtio), unless O(os) selects another model.
     type: str
     choices: [virtio, e1000, e1000e, vmxnet3, rtl8139]
     version_added: 0.9.0
   clock:
     description:
-      - What the hardware clock shows. V(local) is the time of the node's zone. Changes take effect
-        at the next start.
-      - The cluster makes it V(utc) for a new VM when neither it nor O(os) is given.
+      - Time base of the hardware clock. V(local) uses the node's time zone. Changes take effect at
+        the next start.
+      - The default for a new VM is V(utc), unless O(os) selects local time.
     type: str
     choices: [utc, local]
     version_added: 0.9.0
   tpm:
     description:
-      - A TPM 2.0, whose keys stay with the VM. The guest gets it at its next start. It cannot be
-        taken away again, and a VM that has one takes no snapshots.
-      - With O(clone_of) a VM that has one, say V(true) for a new, empty TPM or V(false) for none.
+      - Add a TPM 2.0 device, whose keys stay with the VM. The guest gets the TPM at the next start.
+        A TPM cannot be removed, and a VM with a TPM does not support snapshots.
+      - If the VM in O(clone_of) has a TPM, set V(true) to give the clone a new, empty TPM, or
+        V(false) to give it no TPM.
     type: bool
     version_added: 0.9.0
   secure_boot:
     description:
-      - UEFI starts only loaders that Microsoft or Debian has signed. With and without it the
-        firmware has separate variables, boot entries among them. Changes take effect at the next
-        start.
+      - Allow UEFI to start only boot loaders that are signed by Microsoft or Debian. The firmware
+        keeps separate variables, including boot entries, with and without secure boot. Changes take
+        effect at the next start.
     type: bool
     version_added: 0.9.0
   hyperv:
     description:
-      - Hyper-V features, with which Windows runs faster and keeps its time. Changes take effect at
-        the next start.
+      - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
+        take effect at the next start.
     type: bool
     version_added: 0.9.0
   drivers:
     description:
-      - Image in a second CD-ROM drive, as for O(cdrom), with drivers for an installer. The guest
-        never boots from it, and gets the drive at its next start. An empty string ejects it.
+      - Image with drivers for an installer, in the same format as O(cdrom). The image is inserted
+        into a second CD-ROM drive, which is added at the next start. The guest never boots from
+        this drive. An empty string ejects the image.
     type: str
     version_added: 0.9.0
   disk:
     description:
-      - Size of the disk in MiB, or with a unit, as V(10GiB). Without it, as large as the image.
-      - The disk of an existing VM can grow, which a running guest sees at once. It never shrinks.
+      - Size of the root disk in MiB or with a unit, such as V(10GiB). The default is the size of
+        the image.
+      - The disk of an existing VM can grow but cannot shrink. A running guest sees the new size
+        immediately.
     type: str
     aliases: [disk_mib]
   nics:
     description:
-      - All network interfaces, in order; those not listed are removed. A VM that runs gets, loses
-        and moves them at once, which its guest has to agree to for what it loses.
-      - Without it, a new VM has one interface on network V(user). Changing the interfaces of an
+      - The complete, ordered list of network interfaces. Interfaces that are not listed are
+        removed. Interfaces are added, removed and reconnected while the VM runs. Removal requires
+        the guest's cooperation.
+      - By default, a new VM has one interface on the network V(user). Changing the interfaces of an
         existing VM was added in version 0.2.0.
     type: list
     elements: dict
     suboptions:
       network:
         description:
-          - Network to connect to. V(user) reaches out through the host and takes no connections.
-            V(nat) reaches out too, and its VMs and their host reach each other. Others are those
-            that the node's configuration names. V(nat) and others were added in version 0.2.0.
+          - Network to connect to. V(user) allows outbound connections through the host and no
+            inbound connections. V(nat) also allows connections between its VMs and their host.
+            Other networks are defined in the node's configuration. V(nat) and other networks were
+            added in version 0.2.0.
         type: str
         default: user
       mac:
         description:
-          - MAC address, with colons or hyphens, that no other VM has. When not given, the one that the
-            interface at this place has, or one that is drawn.
+          - MAC address, with colons or hyphens. It must be unique in the cluster. By default, the
+            interface at this position keeps its address, and a new interface gets a random address.
         type: str
       address:
         description:
-          - IPv4 address on network V(nat), which the guest gets by DHCP and no other VM has. When
-            not given, the one that the interface has, or one that is free.
+          - IPv4 address on the network V(nat), which the guest receives by DHCP. No other VM may
+            have this address. By default, the interface keeps its address or gets a free address.
         type: str
         version_added: "0.7.0"
       forwards:
         description:
-          - All TCP ports of the VM's host that lead to this interface on network V(nat) while the
-            guest is on. They move with the VM.
+          - The complete list of TCP ports that the VM's host forwards to this interface on the
+            network V(nat) while the guest is running. Port forwards migrate with the VM.
         type: list
         elements: dict
         version_added: "0.9.0"
         suboptions:
           host_port:
-            description: Port of the host, from 1024 up, that no other VM of the cluster has.
+            description: Port on the host, 1024 or higher. It must be unique in the cluster.
             type: int
             required: true
           guest_port:
@@ -193,34 +205,39 @@ options:
             required: true
           host_address:
             description:
-              - Address at which the host listens. One that other hosts reach, such as V(0.0.0.0),
-                takes the setting C(vm.forward_beyond_loopback) on the node.
+              - Address on which the host listens. An address that other hosts can reach, such as
+                V(0.0.0.0), requires the C(vm.forward_beyond_loopback) setting on the node.
             type: str
             default: 127.0.0.1
   description:
-    description: Text for people.
+    description: Free-form description of the VM.
     type: str
   labels:
-    description: All labels of the VM; those not listed are removed. Numbers become texts.
+    description: >-
+      The complete set of labels. Labels that are not listed are removed. Numbers are converted to
+      strings.
     type: dict
   hostname:
-    description: Host name that the guest gets.
+    description: Host name of the guest.
     type: str
   ssh_keys:
     description:
-      - Public SSH keys that may log in as the image's default user. Each item is the text of one or more keys,
-        or the path of a file with them on the controller.
-      - This, O(password), O(packages) and O(user_data) make the VM's user-data together, which cloud-init applies
-        at the first boot. A task that gives one of them gives all that the VM is to have.
-      - Lists are joined with those of O(user_data). Where both set a single value, that of O(user_data) counts.
+      - Public SSH keys to authorize for the image's default user. Each item is the text of one or
+        more keys, or the path of a key file on the controller.
+      - This option, O(password), O(packages) and O(user_data) are combined into the VM's user data,
+        which cloud-init applies at the first boot. A task that sets any of these options replaces
+        the VM's entire user data.
+      - Lists are merged with the lists in O(user_data). For single values, O(user_data) takes
+        precedence.
     type: list
     elements: str
     version_added: "0.9.0"
   password:
     description:
-      - Password of the image's default user, or what C(openssl passwd -6) makes of it. It is hashed on the
-        controller, and neither logged nor returned.
-      - It is for the console. Whether SSH takes passwords is left to the image and to C(ssh_pwauth) in O(user_data).
+      - Password of the image's default user, in plain text or hashed with C(openssl passwd -6). The
+        password is hashed on the controller, and is neither logged nor returned.
+      - The password is intended for the console. Whether SSH accepts passwords depends on the image
+        and on C(ssh_pwauth) in O(user_data).
     type: str
     version_added: "0.9.0"
   packages:
@@ -231,30 +248,34 @@ options:
     version_added: "0.9.0"
   user_data:
     description:
-      - Cloud-init user data, a C(#cloud-config) text or a script. Applied at the first boot.
-      - A mapping is taken too, and becomes YAML that begins with C(#cloud-config). One with the key
-        C(ignition) becomes JSON.
-      - It may hold secrets, so it is neither logged nor returned. The cluster keeps it
-        encrypted and compares it by a fingerprint under a key of its own.
-      - Since version 0.6.0 it can change on an existing VM. Cloud-init reads it at a first boot alone,
-        which in a guest that has booted is the next one after C(cloud-init clean).
-      - The task warns of what cloud-init could not read, and names the line.
+      - Cloud-init user data, either a C(#cloud-config) document or a script. Applied at the first
+        boot.
+      - A mapping is converted to YAML that begins with C(#cloud-config). A mapping with the key
+        C(ignition) is converted to JSON.
+      - User data may contain secrets, so it is neither logged nor returned. The cluster stores it
+        encrypted and compares it by a keyed fingerprint.
+      - Since version 0.6.0, the user data of an existing VM can be changed. Cloud-init reads user
+        data only at a first boot. In a guest that has already booted, run C(cloud-init clean) and
+        reboot.
+      - If cloud-init would be unable to parse the user data, the task prints a warning with the
+        line number.
     type: str
   network_config:
     description:
-      - Cloud-init network configuration, version 1 or 2, as a text or a mapping.
-      - Without it, all cards of a VM with several ask for their address by DHCP, and a single one is
-        left to the image.
-      - A clone gets that of the VM that it is a copy of, with the MAC addresses of its own cards.
+      - Cloud-init network configuration, version 1 or 2, as a string or a mapping.
+      - By default, a VM with several interfaces uses DHCP on all of them, and a VM with one
+        interface uses the image's configuration.
+      - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses.
     type: str
   disks:
     description:
-      - Volumes to attach as further disks, all of them; one that is not listed is detached and kept.
-        An empty list detaches all. A running guest gets and loses them at once, if it lets go.
-      - With O(wait) the task waits until detached volumes are free, and warns if the guest still holds one after
-        O(wait_timeout). Use O(wait_for=detached) to fail instead.
-      - The guest finds a volume as C(/dev/disk/by-id/virtio-NAME), with the first 20 characters of
-        its name.
+      - The complete list of volumes to attach as additional disks. Volumes that are not listed are
+        detached but not deleted. An empty list detaches all volumes. Volumes are attached and
+        detached while the guest runs. Detaching requires that the guest releases the volume.
+      - With O(wait) the task waits until detached volumes are free, and warns if the guest still
+        holds one after O(wait_timeout). Use O(wait_for=detached) to fail instead.
+      - In the guest, a volume appears as C(/dev/disk/by-id/virtio-NAME), where NAME is the first 20
+        characters of the volume's name.
     type: list
     elements: dict
     version_added: "0.2.0"
@@ -265,125 +286,135 @@ options:
         required: true
       size:
         description:
-          - Size in MiB, or with a unit, as V(10GiB). Needed for a volume that does not exist yet,
-            which is then made. An existing one grows to it.
+          - Size in MiB or with a unit, such as V(10GiB). Required to create a volume that does not
+            exist yet. An existing volume grows to this size.
         type: str
       read_only:
-        description: Whether the guest may only read. A change takes effect at its next start.
+        description: Attach the volume read-only. Changes take effect at the next start.
         type: bool
         default: false
   cdrom:
     description:
-      - Image in the CD-ROM drive, as V(name:version), a raw one (an ISO file). An empty text ejects it.
-      - The guest boots from it where its root disk does not boot.
+      - Raw image (an ISO file) in the CD-ROM drive, in the form V(name:version). An empty string
+        ejects the image.
+      - The guest boots from the CD-ROM if the root disk is not bootable.
     type: str
     version_added: "0.2.0"
   autostart:
     description:
-      - Whether the VM starts when its host has booted. V(previous) means, if it was on before.
-      - The cluster makes it V(previous) for a new VM when it is not given.
+      - Whether the VM starts when its host boots. V(previous) starts the VM if it was running
+        before.
+      - The default for a new VM is V(previous).
     type: str
     choices: [previous, always, never]
     version_added: "0.7.0"
   autostart_order:
     description:
-      - When the host has booted, VMs with a lower number start first, and those with the same one together.
-      - The cluster makes it V(0) for a new VM when it is not given.
+      - Start order when the host boots. VMs with a lower number start first, and VMs with the same
+        number start together.
+      - The default for a new VM is V(0).
     type: int
     version_added: "0.7.0"
   autostart_delay:
     description:
-      - When the host has booted, VMs with a higher O(autostart_order) wait so many seconds after this one
-        has started.
-      - The cluster makes it V(0) for a new VM when it is not given.
+      - When the host boots, VMs with a higher O(autostart_order) wait this many seconds after this
+        VM has started.
+      - The default for a new VM is V(0).
     type: int
     version_added: "0.7.0"
   placement:
     description:
-      - On which nodes the VM may be, whole, as it replaces what was said before. A change moves nobody.
-      - Groups are names that VMs of one tenant share.
+      - Affinity, anti-affinity and node label rules. The value replaces all existing rules of the
+        VM. Changing the rules does not migrate any VM.
+      - A group is a name that VMs of the same tenant share.
     type: dict
     version_added: "0.8.0"
     suboptions:
       apart:
-        description: VMs that name the same group here are on different nodes.
+        description: Anti-affinity groups. VMs in the same group must be on different nodes.
         type: list
         elements: str
         default: []
       together:
-        description: VMs that name the same group here are on one node.
+        description: Affinity groups. VMs in the same group must be on the same node.
         type: list
         elements: str
         default: []
       prefer_apart:
-        description: As O(placement.apart), where that can be.
+        description: Like O(placement.apart), but a preference instead of a requirement.
         type: list
         elements: str
         default: []
       prefer_together:
-        description: As O(placement.together), where that can be.
+        description: Like O(placement.together), but a preference instead of a requirement.
         type: list
         elements: str
         default: []
       node_labels:
-        description: Labels that the node has to have.
+        description: Labels that the node must have.
         type: dict
         default: {}
   protect:
     description:
-      - Other nodes keep copies of the VM's disks, from which it can be recovered when its own node is lost.
-        They are in other zones where there are any.
-      - It can change while the VM runs. The task does not wait for the first copy; C(status.protection) of RV(vm) says how
-        far that is.
+      - Replicate the VM's disks to other nodes, so that the VM can fail over if its node is lost.
+        Replicas are placed in other zones if possible.
+      - Replication can be changed while the VM runs. The task does not wait for the first replica.
+        C(status.protection) in RV(vm) shows the progress.
     type: dict
     version_added: "0.10.0"
     suboptions:
       copies:
-        description: How many nodes keep one, V(3) at most. V(0) removes them.
+        description: Number of replicas, at most V(3). V(0) removes all replicas.
         type: int
         default: 1
       every:
-        description: How often they get what has changed, such as V(30s) or V(5m). So much of the guest's work can be lost.
+        description: >-
+          Replication interval, such as V(30s) or V(5m). A failover can lose the writes of this
+          interval (RPO).
         type: str
         default: 1m
   quiesce_replicas:
     description:
-      - Whether the guest agent freezes the file systems each time a replica is renewed. V(auto) freezes them if the
-        agent answers, and pauses after a slow or failed freeze. With V(never), replicas are crash-consistent.
-      - A new VM's default is V(never).
+      - Whether the guest agent freezes the file systems for each replica update. V(auto) freezes
+        them if the guest agent responds, and backs off after a slow or failed freeze. With
+        V(never), replicas are crash-consistent.
+      - The default for a new VM is V(never).
     type: str
     choices: [auto, never]
     version_added: "0.11.0"
   quiesce_backups:
     description:
       - Whether the guest agent freezes the file systems for a backup, as for O(quiesce_replicas).
-      - A new VM's default is V(auto).
+      - The default for a new VM is V(auto).
     type: str
     choices: [auto, never]
     version_added: "0.11.0"
   force:
     description:
-      - Power off without asking the guest, for O(state=stopped), O(state=restarted) and
+      - Power off without a graceful shutdown. Applies to O(state=stopped), O(state=restarted) and
         O(state=absent).
     type: bool
     default: false
   stop_timeout:
-    description: Seconds that the guest has to power off before it is forced. The node decides when not given.
+    description: >-
+      Seconds to wait for a graceful shutdown before the guest is powered off. The default is set by
+      the node.
     type: int
   wait:
-    description: Wait until the VM has reached O(state) and all of O(wait_for).
+    description: Wait until the VM has reached O(state) and meets all conditions in O(wait_for).
     type: bool
     default: true
   wait_timeout:
-    description: Seconds to wait for that before the task fails.
+    description: Seconds to wait before the task fails.
     type: float
     default: 300.0
   wait_for:
     description:
-      - What to wait for beyond O(state). V(address) is an IP address, V(console) needs
-        O(wait_for_console), V(defined) means that the node has made the VM, V(agent) that the
-        guest's qemu-guest-agent is connected.
-      - V(detached) means that the guest has released all volumes removed from O(disks). Added in version 0.9.0.
+      - Conditions to wait for in addition to O(state). V(address) means that the VM has an IP
+        address. V(console) requires O(wait_for_console). V(defined) means that the node has created
+        the domain. V(agent) means that qemu-guest-agent is connected.
+      - V(detached) means that the guest has released all volumes removed from O(disks). Added in
+        version 0.9.0.
     type: list
     elements: str
     choices: [running, stopped, defined, absent, address, console, paused, agent, detached]
@@ -393,43 +424,50 @@ options:
     type: str
   node:
     description:
-      - Node that is the VM's home. A new VM is made there, an existing one moves there, and returns after the node
-        was emptied. Its image is fetched there if need be.
-      - While the home takes no VMs, does not answer, or the VM is being moved by others, it stays where it is. The
-        task is C(ok) then, and RV(away) says why.
-      - V(*) has it forget its home. Without this option the home stays as it is, and a new VM goes where it fits.
-      - Clusters older than 0.8.0 refuse a VM that exists on another node.
+      - The VM's home node. A new VM is created on this node, and an existing VM is migrated to it.
+        The VM returns to its home node after a drain. The image is transferred to the node if
+        necessary.
+      - The VM stays on its current node while the home node is cordoned or unreachable, or while
+        another operation is migrating the VM. The task then reports C(ok), and RV(away) gives the
+        reason.
+      - V(*) clears the home node. If this option is omitted, the home node is not changed and a new
+        VM is placed automatically.
+      - Clusters older than 0.8.0 reject the task if the VM exists on another node.
     type: str
     version_added: "0.5.0"
   clone_of:
     description:
-      - Name of a VM. Where O(name) does not exist, it is made like that VM, with copies
-        of its disks and an identity of its own. The other options say what is to differ. They
-        cannot say another image, nor a smaller disk.
-      - A guest that runs goes on, and its disks are copied as they were at one moment. One that is
-        off cannot start until they are. A long copy needs a longer O(wait_timeout).
-      - The copy of volume V(data) for VM V(web2) is V(data-web2), that of V(web1-data) of VM
-        V(web1) is V(web2-data). With O(disks), only the copies that it names are made.
-      - Clusters older than 0.9.0 clone only a VM that is off and has neither volumes nor snapshots.
-      - Where O(name) exists, this option says nothing.
+      - Name of a VM to clone. If O(name) does not exist, it is created with the settings of the
+        source VM, copies of its disks and a new identity. Other options override the source's
+        settings, but cannot select another image or a smaller disk.
+      - A running source keeps running, and its disks are copied as of a single point in time. A
+        stopped source cannot start until the copy is complete. Increase O(wait_timeout) for large
+        disks.
+      - Volumes are named after the clone. For the clone V(web2) of V(web1), the volume V(data) is
+        copied to V(data-web2), and V(web1-data) to V(web2-data). With O(disks), only the listed
+        copies are created.
+      - Clusters older than 0.9.0 can clone only a stopped VM that has neither volumes nor
+        snapshots.
+      - This option is ignored if O(name) exists.
     type: str
     version_added: "0.2.0"
   from_snapshot:
-    description: Name of the snapshot of O(clone_of) whose disks the clone gets.
+    description: Clone the disks from this snapshot of O(clone_of).
     type: str
     version_added: "0.9.0"
   new_name:
     description:
-      - Renames the VM O(name). Where that is gone and a VM of this name is there, it was renamed
-        before; the other options then apply to it. Where both exist, the task fails.
-      - A guest that runs is not disturbed, and keeps its host name.
+      - Rename the VM O(name). If only a VM with the new name exists, it is treated as already
+        renamed, and the other options apply to it. If both VMs exist, the task fails.
+      - A running guest is not interrupted and keeps its host name.
     type: str
     version_added: "0.2.0"
   new_tenant:
     description:
-      - Moves the VM O(name) to this tenant, with its volumes and those images of its tenant that no other
-        VM needs. Where it has it already, nothing changes.
-      - It takes the right to act for both tenants. A guest that runs is not disturbed.
+      - Transfer the VM O(name) to this tenant, together with its volumes and the images of its
+        current tenant that no other VM needs. Nothing changes if the VM already belongs to this
+        tenant.
+      - The caller must be authorized for both tenants. A running guest is not interrupted.
     type: str
     version_added: "0.7.0"
 attributes:
@@ -465,7 +503,7 @@ EXAMPLES = r"""
       #!/bin/sh
       echo READY
 
-- name: Create a VM with a user and a package, written as a mapping
+- name: Create a VM with user data given as a mapping
   blixard.core.blixard_vm:
     name: web2
     state: started
@@ -476,13 +514,13 @@ EXAMPLES = r"""
           groups: [sudo]
       packages: [nginx]
 
-- name: Wait until its first boot has finished
+- name: Wait until the first boot has finished
   blixard.core.blixard_vm:
     name: web1
     state: started
     wait_for_console: READY
 
-- name: Wait for its address
+- name: Wait for an IP address
   blixard.core.blixard_vm:
     name: web1
     state: started
@@ -499,7 +537,7 @@ EXAMPLES = r"""
     drivers: virtio-win
     state: started
 
-- name: Make a VM that boots by UEFI, has a screen, and can grow while it runs
+- name: Create a VM with UEFI, a display, and headroom for CPU and memory hot-plug
   blixard.core.blixard_vm:
     name: desk1
     state: started
@@ -511,30 +549,30 @@ EXAMPLES = r"""
     memory: 2GiB
     max_memory: 8GiB
 
-- name: Give it more of both at once
+- name: Add CPUs and memory while the VM runs
   blixard.core.blixard_vm:
     name: desk1
     vcpus: 4
     memory: 6GiB
 
-- name: Give web1 more memory, which takes effect at its next start
+- name: Increase the memory of web1 at its next start
   blixard.core.blixard_vm:
     name: web1
     memory: 256MiB
   register: web1
 
-- name: Restart it if that is needed
+- name: Restart the VM if required
   blixard.core.blixard_vm:
     name: web1
     state: restarted
   when: web1.reboot_required
 
-- name: Grow its disk while it runs
+- name: Grow the root disk while the VM runs
   blixard.core.blixard_vm:
     name: web1
     disk: 1GiB
 
-- name: Put it on the node's NAT network and on a bridge, while it runs
+- name: Connect the running VM to the NAT network and to a bridge
   blixard.core.blixard_vm:
     name: web1
     nics:
@@ -544,7 +582,7 @@ EXAMPLES = r"""
         mac: "52:54:00:12:34:56"
     wait_for: [address]
 
-- name: Give it a new volume and a disc while it runs
+- name: Attach a new volume and insert a CD-ROM while the VM runs
   blixard.core.blixard_vm:
     name: web1
     disks:
@@ -552,42 +590,42 @@ EXAMPLES = r"""
         size: 10GiB
     cdrom: drivers:1
 
-- name: Have the database up 30 seconds before the others when the host has booted
+- name: Start the database 30 seconds before other VMs when the host boots
   blixard.core.blixard_vm:
     name: db1
     autostart: always
     autostart_order: 1
     autostart_delay: 30
 
-- name: Detach the volume, and stop it
+- name: Detach the volume and stop the VM
   blixard.core.blixard_vm:
     name: web1
     disks: []
     state: stopped
 
-- name: Make another one like it
+- name: Clone a VM
   blixard.core.blixard_vm:
     name: web3
     clone_of: web1
     memory: 512MiB
     state: started
 
-- name: Keep a copy of it on another node, never much older than a minute
+- name: Replicate the VM to another node every minute
   blixard.core.blixard_vm:
     name: web3
     protect: {copies: 1, every: 1m}
 
-- name: Rename it
+- name: Rename the VM
   blixard.core.blixard_vm:
     name: web3
     new_name: shop
 
-- name: Give it to another team
+- name: Transfer the VM to another tenant
   blixard.core.blixard_vm:
     name: shop
     new_tenant: acme
 
-- name: Delete it, running or not
+- name: Delete a VM even if it is running
   blixard.core.blixard_vm:
     name: web1
     state: absent
@@ -597,9 +635,10 @@ EXAMPLES = r"""
 RETURN = r"""
 vm:
   description:
-    - The VM after the task, as the API shows it; null when it is absent.
-    - In check mode an existing VM is shown as it is, and a new one as planned, with an empty C(uuid) and no
-      addresses. If its image does not exist yet, C(spec) has only what the task sets, and the rest is null or empty.
+    - The VM after the task, as returned by the API. Null if the VM is absent.
+    - In check mode, an existing VM is shown unchanged, and a new VM is shown as planned, with an
+      empty C(uuid) and no addresses. If the image does not exist yet, C(spec) contains only the
+      values that the task sets, and the other values are null or empty.
   returned: success
   type: dict
   sample:
@@ -652,18 +691,18 @@ vm:
     revision: 3
     created_at_ms: 1790000000000
 actions:
-  description: What the cluster does, or in check mode would do, in order.
+  description: The actions that the cluster performs, or would perform in check mode, in order.
   returned: success
   type: list
   elements: str
   sample: [create, start]
 node:
-  description: Node that has the VM; empty when none has.
+  description: The node that hosts the VM. Empty if there is none.
   returned: success
   type: str
   sample: demo1
 nodes:
-  description: In check mode, for a VM that does not exist, what each node has to say to it.
+  description: The placement decision for each node. Only in check mode, for a VM that does not exist.
   returned: success
   type: list
   elements: dict
@@ -675,16 +714,16 @@ nodes:
       verdict: chosen
       reason: ""
 away:
-  description: What keeps the VM from O(node) for now; empty where nothing does.
+  description: Why the VM cannot currently migrate to O(node). Empty if nothing prevents it.
   returned: success
   type: str
   sample: node1 is drained (rolling migration)
 reboot_required:
-  description: Whether parts of the change take effect at the next start of the VM.
+  description: Whether some changes take effect only at the next start of the VM.
   returned: success
   type: bool
 console_line:
-  description: The console line that held O(wait_for_console), without control characters.
+  description: The console line that contained O(wait_for_console), without control characters.
   returned: success
   type: str
   sample: READY
@@ -694,16 +733,16 @@ waited:
   type: float
   sample: 3.4
 diff:
-  description: The declared part of the VM before and after, as YAML texts.
+  description: The VM's desired state before and after the task, as YAML.
   returned: success
   type: dict
 msg:
-  description: One line for people.
+  description: A short summary.
   returned: always
   type: str
   sample: web1 started on demo1 in 0.6 s
 error:
-  description: What the API said, when the task failed.
+  description: Details of the error.
   returned: failure
   type: dict
   contains:
@@ -712,18 +751,26 @@ error:
       type: str
       sample: invalid_argument
     message:
-      description: One sentence.
+      description: Human-readable error message. The wording can change between versions.
       type: str
       sample: "0 is too small: at least 1"
     field:
-      description: The field of the request, or the option, that the error is about.
+      description: The request field or option that caused the error.
       type: str
       sample: spec.vcpus
+    reason:
+      description:
+        - Machine-readable cause of the error, such as V(not_ready), V(node_full) or V(fencing_required).
+          Use this value in conditions instead of matching the message.
+        - The meaning of a value never changes. Later versions add values.
+      returned: when the daemon reports a reason
+      type: str
+      version_added: 0.11.0
     retry_after:
-      description: Seconds after which to try again, if the API knows.
+      description: Seconds to wait before a retry, if the API provides a value.
       type: float
     endpoint:
-      description: Which endpoint said so; empty when none was asked.
+      description: The endpoint that returned the error. Empty if no endpoint was called.
       type: str
       sample: unix:///run/blixard/api.sock
 """

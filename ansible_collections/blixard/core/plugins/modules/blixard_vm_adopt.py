@@ -8,24 +8,25 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_vm_adopt
-short_description: Make a virtual machine of a libvirt domain in a Blixard cluster
+short_description: Adopt a libvirt domain as a virtual machine of a Blixard cluster
 version_added: "0.9.0"
 description:
-  - Makes a VM of a copy of a domain that somebody else defined, unless a VM has the name. The domain must be off,
-    and stays as it is.
-  - The domain is looked for on the node that is called. This takes the role admin.
+  - Creates a VM from a copy of a libvirt domain that was defined outside Blixard, unless a VM with
+    that name exists. The domain must be shut off and is not modified.
+  - The domain must be on the node that receives the request. Requires the admin role.
 options:
   domain:
     description: Name of the domain in libvirt.
     type: str
     required: true
   name:
-    description: Name of the new VM. It must differ from the domain's, because both are on one host.
+    description: >-
+      Name of the new VM. It must differ from the domain's name, because both are on the same host.
     type: str
   state:
     description:
-      - V(discarded) removes, with its disk, what Blixard left on this node of a VM that the cluster no longer has.
-        Other domains are never removed.
+      - V(discarded) removes a leftover domain and its disk, if Blixard created the domain for a VM
+        that no longer exists in the cluster. Other domains are never removed.
     type: str
     choices: [adopted, discarded]
     default: adopted
@@ -48,11 +49,11 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Find the domains that are not ours
+- name: List the unmanaged domains
   blixard.core.blixard_domain_info:
   register: found
 
-- name: Adopt those that can be
+- name: Adopt the domains that have no problem
   blixard.core.blixard_vm_adopt:
     domain: "{{ item }}"
     name: "adopted-{{ item }}"
@@ -61,7 +62,8 @@ EXAMPLES = r"""
 
 RETURN = r"""
 vm:
-  description: The VM, with the keys of RV(blixard.core.blixard_vm#module:vm). Null while there is none.
+  description: >-
+    The VM, with the keys of RV(blixard.core.blixard_vm#module:vm). Null if the VM does not exist.
   type: dict
   returned: success
 msg:
@@ -70,7 +72,7 @@ msg:
   returned: always
   sample: vm legacy created
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -11,9 +11,10 @@ module: blixard_vm_copy
 short_description: Copy a file to or from a virtual machine of a Blixard cluster
 version_added: "0.9.0"
 description:
-  - Copies one file through qemu-guest-agent, if its content or mode differ. The guest needs no network, SSH
-    or Python.
-  - The file is verified by its checksum and replaced atomically. In the guest it then belongs to root.
+  - Copies one file through qemu-guest-agent, if the content or mode differs. The guest needs no
+    network, SSH or Python.
+  - The file is verified by its checksum and replaced atomically. A file that is written to the
+    guest is owned by root.
 options:
   name:
     description: Name of the VM.
@@ -37,17 +38,17 @@ options:
     description:
       - The file to write. Its directory must exist.
       - With O(direction=to_vm), an absolute path in the guest.
-      - With O(direction=from_vm), a path on the machine where the call is made, see O(transport).
+      - With O(direction=from_vm), a path on the host that calls the API (see O(transport)).
     type: str
     required: true
   mode:
     description:
       - Permissions in octal, quoted, such as V(0640).
-      - By default an existing file keeps its mode. A new file in the guest gets V(0644). A new file from the
-        guest gets its mode there, limited to V(0755).
+      - By default, an existing file keeps its mode. A new file in the guest gets V(0644). A new
+        file that is copied from the guest gets the mode of the original, limited to V(0755).
     type: raw
   force:
-    description: With V(false), an existing file is left as it is.
+    description: If V(false), an existing file is not overwritten.
     type: bool
     default: true
   wait:
@@ -83,7 +84,7 @@ EXAMPLES = r"""
     dest: /etc/motd
     mode: "0644"
 
-- name: Fetch it again
+- name: Copy the file from the guest
   blixard.core.blixard_vm_copy:
     name: web1
     direction: from_vm
@@ -112,7 +113,7 @@ msg:
   returned: always
   sample: /etc/motd in web1 created
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

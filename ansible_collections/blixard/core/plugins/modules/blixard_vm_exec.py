@@ -12,17 +12,19 @@ short_description: Run a program in a virtual machine of a Blixard cluster
 version_added: "0.9.0"
 description:
   - Runs a program as root through qemu-guest-agent. The guest needs no network, SSH or Python.
-  - The task fails if the exit code is not 0. A program is never started twice, even if the connection is
-    lost.
-  - Without O(creates) or O(removes) the task always reports a change. Set C(no_log) on it if the arguments,
-    input or output are secret.
+  - The task fails if the exit code is not 0. A program is never started twice, even if the
+    connection is lost.
+  - Without O(creates) or O(removes), the task always reports a change. Set C(no_log) on the task if
+    the arguments, input or output are secret.
 options:
   name:
     description: Name of the VM.
     type: str
     required: true
   argv:
-    description: The program and its arguments. No shell reads them. Give this or O(shell).
+    description: >-
+      The program and its arguments, which are not interpreted by a shell. Set either this option or
+      O(shell).
     type: list
     elements: str
   shell:
@@ -115,7 +117,7 @@ msg:
   returned: always
   sample: uname in web1 exited with 0
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

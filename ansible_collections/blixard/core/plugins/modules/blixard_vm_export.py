@@ -8,13 +8,14 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_vm_export
-short_description: Write a virtual machine of a Blixard cluster to an archive
+short_description: Export a virtual machine of a Blixard cluster to an archive
 version_added: "0.9.0"
 description:
-  - Writes a VM that is off as a tar archive with its specification and its root disk, which needs no image.
-    User-data is not in it. UEFI variables and the keys in a TPM are, unencrypted.
-  - An archive with the same specification and disk is left as it is. To compare them the node reads the whole disk,
-    in check mode too.
+  - Exports a stopped VM to a tar archive that contains its specification and a standalone root
+    disk, which does not depend on an image. The archive does not contain user data. It does contain
+    the UEFI variables and TPM keys, unencrypted.
+  - An existing archive with the same specification and disk is not rewritten. For this comparison
+    the node reads the entire disk, even in check mode.
 options:
   name:
     description: Name of the VM.
@@ -43,7 +44,7 @@ EXAMPLES = r"""
     name: web1
     state: stopped
 
-- name: Write its archive
+- name: Export the VM
   blixard.core.blixard_vm_export:
     name: web1
     dest: web1.tar
@@ -51,11 +52,11 @@ EXAMPLES = r"""
 
 RETURN = r"""
 dest:
-  description: The file.
+  description: Path of the file.
   type: str
   returned: success, unless check mode cannot compare
 size:
-  description: Its size in bytes.
+  description: Size of the file in bytes.
   type: int
   returned: success, unless check mode cannot compare
 disk_sha256:
@@ -63,9 +64,9 @@ disk_sha256:
   type: str
   returned: success, if the file is an archive
 boot_state_sha256:
-  description: A SHA-256 that changes with the UEFI variables and the state of the TPM in the archive.
+  description: A SHA-256 checksum over the UEFI variables and the TPM state in the archive.
   type: str
-  returned: success, if the archive has either
+  returned: success, if the archive contains UEFI variables or TPM state
 spec:
   description: The specification in the archive.
   type: dict
@@ -76,7 +77,7 @@ msg:
   returned: always
   sample: web1.tar on node1 created
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -8,14 +8,16 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_vm_import
-short_description: Make a virtual machine of an archive in a Blixard cluster
+short_description: Import a virtual machine from an archive into a Blixard cluster
 version_added: "0.9.0"
 description:
-  - Makes a VM of an archive that M(blixard.core.blixard_vm_export) or C(blixard vm export) wrote, unless a VM has the
-    name. From then on M(blixard.core.blixard_vm) manages it.
-  - Its disk becomes an image of the cluster. Its network cards get new MAC addresses.
-  - The archive may be an OVA too. Then further disks become volumes, cards keep MAC addresses that no VM has, and what
-    differs from the machine comes as warnings.
+  - Creates a VM from an archive written by M(blixard.core.blixard_vm_export) or C(blixard vm
+    export), unless a VM with that name exists. Use M(blixard.core.blixard_vm) to manage the VM
+    afterwards.
+  - The disk is added to the cluster as an image. The network interfaces get new MAC addresses.
+  - The archive can also be an OVA. In that case, additional disks become volumes, interfaces keep
+    their MAC addresses unless another VM uses them, and differences from the original machine are
+    reported as warnings.
   - The archive may be compressed with gzip, xz, zstd or bzip2, or be a zip archive.
 options:
   name:
@@ -23,18 +25,19 @@ options:
     type: str
     required: true
   path:
-    description: The archive, on the machine where the call is made, see O(transport).
+    description: Path of the archive, on the host that calls the API (see O(transport)).
     type: path
     required: true
   root_disk:
     description:
-      - The disk of an OVA that becomes the root disk, given by its ID in the OVF or by its file name.
-      - By default that is the disk that the machine boots from.
+      - The disk of an OVA that becomes the root disk, given by its ID in the OVF or by its file
+        name.
+      - The default is the boot disk.
     type: str
 attributes:
   check_mode:
     support: partial
-    details: Checks that the file can be read, not what is in it.
+    details: Checks that the file is readable, but does not validate its content.
   diff_mode:
     support: full
   action:
@@ -51,7 +54,7 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Make a second VM of the archive
+- name: Create a second VM from the archive
   blixard.core.blixard_vm_import:
     name: web2
     path: web1.tar
@@ -59,7 +62,8 @@ EXAMPLES = r"""
 
 RETURN = r"""
 vm:
-  description: The VM, with the keys of RV(blixard.core.blixard_vm#module:vm). Null while there is none.
+  description: >-
+    The VM, with the keys of RV(blixard.core.blixard_vm#module:vm). Null if the VM does not exist.
   type: dict
   returned: success
 msg:
@@ -68,7 +72,7 @@ msg:
   returned: always
   sample: vm web2 created
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

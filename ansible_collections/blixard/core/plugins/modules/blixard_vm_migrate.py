@@ -8,13 +8,13 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_vm_migrate
-short_description: Move a VM to another node
+short_description: Migrate a VM to another node
 version_added: "0.7.0"
 description:
-  - Moves a VM with its disk and volumes to another node of its cluster. A guest that runs goes on
-    running there, and stands still for a moment.
-  - The move belongs to the cluster, and goes on where the task ends. A task that is run again
-    meanwhile begins no second one, and waits for the first.
+  - Migrates a VM with its root disk and volumes to another node of the cluster. A running guest is
+    live-migrated, with a short downtime.
+  - The cluster runs the migration, so it continues after the task ends. If the task runs again in
+    the meantime, it waits for the existing migration and does not start another.
 options:
   name:
     description: Name of the VM.
@@ -22,36 +22,38 @@ options:
     required: true
   node:
     description:
-      - Node that the VM is to be on. A VM that is there already stays as it is.
-      - Without it, the VM goes where it fits best, each time that the task is run.
+      - The target node. A VM that is already on this node is not changed.
+      - If omitted, the VM migrates to the most suitable node every time the task runs.
     type: str
   live:
-    description: Refuse a VM that is off. Such a one moves as it is otherwise.
+    description: >-
+      Require a live migration, and fail if the VM is stopped. By default, a stopped VM is migrated
+      offline.
     type: bool
     default: false
   offline:
     description:
-      - Shut a guest that runs down for the move, and start it at the target. That is for a guest
-        which cannot move while it runs, since it has snapshots or the nodes' CPUs differ.
-      - It does not go together with O(live).
+      - Shut a running guest down, migrate it offline, and start it on the target node. Use this if
+        live migration is not possible because the VM has snapshots or the nodes' CPUs differ.
+      - Mutually exclusive with O(live).
     type: bool
     default: false
   force:
     description:
-      - Move the VM though it had better not move as things are, as to a node with too little free
-        memory. What must not be is refused all the same.
-      - RV(operation.notes) says what was overridden.
+      - Migrate even if advisory checks fail, for example if the target has too little free memory.
+        Mandatory checks still apply.
+      - RV(operation.notes) lists the checks that were overridden.
     type: bool
     default: false
   limit:
-    description: The most that the move may take of the network a second, in MiB or as V(1GiB).
+    description: Bandwidth limit per second, in MiB or with a unit, such as V(1GiB).
     type: str
   wait:
-    description: Wait until the VM is there.
+    description: Wait until the migration has finished.
     type: bool
     default: true
   wait_timeout:
-    description: Seconds to wait for that before the task fails. The move goes on.
+    description: Seconds to wait before the task fails. The migration continues after a timeout.
     type: float
     default: 3600.0
 attributes:
@@ -72,22 +74,22 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Have web1 on node2
+- name: Migrate web1 to node2
   blixard.core.blixard_vm_migrate:
     name: web1
     node: node2
 
-- name: List what runs on the node that is to be serviced
+- name: List the VMs on the node that needs maintenance
   blixard.core.blixard_vm_info:
     node: node1
   register: here
 
-- name: Move it away, one after the other
+- name: Migrate the VMs one at a time
   blixard.core.blixard_vm_migrate:
     name: "{{ item.spec.name }}"
   loop: "{{ here.vms }}"
 
-- name: Move a VM whose guest cannot move while it runs
+- name: Migrate a VM that does not support live migration
   blixard.core.blixard_vm_migrate:
     name: db1
     node: node2
@@ -97,17 +99,17 @@ EXAMPLES = r"""
 RETURN = r"""
 operation:
   description:
-    - The operation that moves the VM, as it was seen last; null where the VM was there already.
-    - In check mode it is the one that would begin. It has no id.
+    - Last observed status of the migration. Null if the VM was already on the target node.
+    - In check mode, this is the planned operation, which has no ID.
   returned: success
   type: dict
   contains:
     id:
-      description: What C(blixard operation follow) and C(blixard operation cancel) take.
+      description: ID of the operation, for C(blixard operation follow) and C(blixard operation cancel).
       type: str
       sample: 5f0c91aa
     state:
-      description: How far it is. V(completed), V(failed) and V(cancelled) are its ends.
+      description: State of the operation. The final states are V(completed), V(failed) and V(cancelled).
       type: str
       sample: completed
     name:
@@ -115,28 +117,30 @@ operation:
       type: str
       sample: web1
     source:
-      description: Node that the VM comes from.
+      description: The source node.
       type: str
       sample: node1
     target:
-      description: Node that it goes to.
+      description: The target node.
       type: str
       sample: node2
     way:
-      description: V(live), V(offline) for a VM that is off, or V(restart) for one that is shut down for it.
+      description: >-
+        V(live) for a live migration, V(offline) for a stopped VM, or V(restart) for a VM that is
+        shut down for the migration.
       type: str
       sample: live
     message:
-      description: What it waits for, or why it failed.
+      description: What the operation is waiting for, or why it failed.
       type: str
       sample: ""
     notes:
-      description: What follows from the move, and what was overridden.
+      description: Side effects of the migration, and the checks that were overridden.
       type: list
       elements: str
       sample: []
     progress:
-      description: What was copied.
+      description: Progress of the data transfer.
       type: dict
       contains:
         bytes_done:
@@ -144,45 +148,49 @@ operation:
           type: int
           sample: 1288490188
         bytes_total:
-          description: Bytes to copy; in check mode, what the VM has on its disks and in memory.
+          description: >-
+            Total bytes to copy. In check mode, the amount of data on the VM's disks and in its
+            memory.
           type: int
           sample: 1288490188
         bytes_per_second:
-          description: The rate; in check mode the one of earlier moves between the nodes, or 0.
+          description: >-
+            Transfer rate. In check mode, the rate of earlier migrations between the two nodes, or
+            0.
           type: int
           sample: 0
         downtime_ms:
-          description: Milliseconds that the guest stood still.
+          description: How long the guest was paused, in milliseconds.
           type: int
           sample: 240
     seconds_left:
-      description: Seconds that the rest will take; 0 where that is not known.
+      description: Estimated remaining time in seconds, or 0 if unknown.
       type: int
       sample: 0
     created_at_ms:
-      description: When it began, in milliseconds since 1970.
+      description: Start of the operation, as Unix time in milliseconds.
       type: int
       sample: 1790000000000
     since_ms:
-      description: Since when it is in its state.
+      description: Time of the last state change, as Unix time in milliseconds.
       type: int
       sample: 1790000012300
 node:
-  description: Node that the VM is on, or will be when the operation is over.
+  description: The node that hosts the VM, or that will host it when the operation has finished.
   returned: success
   type: str
   sample: node2
 diff:
-  description: The VM's node before and after, as YAML texts.
+  description: The VM's node before and after the task, as YAML.
   returned: success
   type: dict
 msg:
-  description: One line for people. In check mode it has bytes and time, as far as they are known.
+  description: A short summary. In check mode, it includes size and time estimates if available.
   returned: always
   type: str
-  sample: web1 moved from node1 to node2 in 12.3 s; its guest stood still for 0.24 s
+  sample: web1 migrated from node1 to node2 in 12.3 s; downtime 0.24 s
 error:
-  description: What the API said, when the task failed.
+  description: Details of the error.
   returned: failure
   type: dict
   contains:
@@ -191,18 +199,26 @@ error:
       type: str
       sample: failed_precondition
     message:
-      description: One sentence.
+      description: Human-readable error message. The wording can change between versions.
       type: str
       sample: "there is no network lan on node node2"
     field:
-      description: The field of the request, or the option, that the error is about.
+      description: The request field or option that caused the error.
       type: str
       sample: target_node_id
+    reason:
+      description:
+        - Machine-readable cause of the error, such as V(not_ready), V(node_full) or V(fencing_required).
+          Use this value in conditions instead of matching the message.
+        - The meaning of a value never changes. Later versions add values.
+      returned: when the daemon reports a reason
+      type: str
+      version_added: 0.11.0
     retry_after:
-      description: Seconds after which to try again, if the API knows.
+      description: Seconds to wait before a retry, if the API provides a value.
       type: float
     endpoint:
-      description: Which endpoint said so; empty when none was asked.
+      description: The endpoint that returned the error. Empty if no endpoint was called.
       type: str
       sample: unix:///run/blixard/api.sock
 """

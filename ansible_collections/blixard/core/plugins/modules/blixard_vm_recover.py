@@ -8,33 +8,38 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_vm_recover
-short_description: Start a VM of a failed Blixard node from its copy
+short_description: Fail over a VM from a failed Blixard node to a replica
 version_added: "0.10.0"
 description:
-  - Starts a VM on a node that keeps a copy of it, where its own host is off or has lost its disk.
-  - What the guest wrote after that copy was taken is not in it. Whatever the old host still has of the disks is kept
-    there until somebody deletes it with C(blixard vm old-disk delete).
+  - Fails a VM over to a node that has a replica, if the VM's host is powered off or has lost the
+    VM's disk.
+  - Writes made after the last replica update are not in the replica. Disks that remain on the old
+    host are kept until you delete them with C(blixard vm old-disk delete).
   - A VM that was stopped stays stopped.
 options:
   name:
     description: Name of the VM. Either this or O(all) is required.
     type: str
   all:
-    description: Recover all VMs of O(from_node). A VM that fails stops no other, and fails the task in the end.
+    description: >-
+      Fail over all VMs of O(from_node). If the failover of a VM fails, the other failovers continue
+      and the task fails at the end.
     type: bool
     version_added: "0.11.0"
   from_node:
-    description: The node that has failed. A VM that is on another one is left alone, so the task can be repeated.
+    description: The failed node. A VM that is on another node is not changed, so the task is idempotent.
     type: str
     required: true
   node:
-    description: The node whose copy is taken. By default the one with the newest.
+    description: The node whose replica to use. The default is the node with the newest replica.
     type: str
   host_is_off:
     description:
-      - Says that the host of O(from_node) is known to be off. If it is not, two copies of the VM run.
-      - It is needed where that node does not answer, and not where it answers and has lost the disk.
-      - Check mode warns if it is missing, and does not fail.
+      - Confirm that the host of O(from_node) is powered off (fenced). If that host is still
+        running, the VM runs twice (split brain).
+      - Required if the node is unreachable. Not required if the node is reachable and has lost the
+        disk.
+      - If the confirmation is missing, check mode warns and does not fail.
     type: bool
     default: false
   force:
@@ -42,7 +47,7 @@ options:
     type: bool
     default: false
   wait:
-    description: Wait until it runs.
+    description: Wait until the VM is running.
     type: bool
     default: true
   wait_timeout:
@@ -67,7 +72,7 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Start every VM of a dead host from its newest replica
+- name: Fail over every VM of a failed host to its newest replica
   blixard.core.blixard_vm_recover:
     all: true
     from_node: node3
@@ -80,7 +85,7 @@ vm:
   type: dict
   returned: success, with O(name)
 vms:
-  description: The VMs that were recovered, each as in RV(vm).
+  description: The VMs that failed over, each as in RV(vm).
   type: list
   elements: dict
   returned: with O(all)
@@ -90,43 +95,47 @@ recoveries:
   elements: dict
   returned: with O(all)
 failures:
-  description: What went wrong, by the name of each VM that was not recovered.
+  description: Error messages, keyed by the name of each VM that could not fail over.
   type: dict
   returned: with O(all)
 recovery:
-  description: How the VM came to its node; null where that was no recovery.
+  description: The failover that brought the VM to its node. Null if the VM did not get there by a failover.
   type: dict
   returned: success, with O(name)
   contains:
     source:
-      description: The node that it was on.
+      description: The VM's former node.
       type: str
     target:
-      description: The node whose copy was taken.
+      description: The node whose replica was used.
       type: str
     at_ms:
-      description: When it was recovered, in milliseconds of Unix time.
+      description: Time of the failover, as Unix time in milliseconds.
       type: int
     copy_at_ms:
-      description: When the copy was taken. What the guest wrote later is not in it.
+      description: Time of the replica. Later writes of the guest are not in the replica.
       type: int
     starts:
-      description: Whether its guest is to run.
+      description: Whether the guest is started after the failover.
       type: bool
     off_since:
-      description: Whether the VM's node confirms that the guest has been off since that copy, so that nothing is lost.
+      description: >-
+        Whether the VM's node confirms that the guest has been off since the last replica update, so
+        that no data is lost.
       type: bool
     notes:
-      description: What else is not in the copy, and what changes. Each is a warning of the task too.
+      description: >-
+        Other data that the replica lacks, and side effects of the failover. The task also prints
+        each note as a warning.
       type: list
       elements: str
 msg:
   description: A short summary.
   type: str
   returned: always
-  sample: web1 was recovered on node2, from a copy that was 48 s old
+  sample: web1 failed over to node2, from a replica that was 48 s old
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

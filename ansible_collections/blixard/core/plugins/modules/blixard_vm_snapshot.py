@@ -8,13 +8,13 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_vm_snapshot
-short_description: Take, delete and go back to snapshots of a VM
+short_description: Take, delete and revert to snapshots of a VM
 version_added: "0.2.0"
 description:
-  - Takes a snapshot of a VM, deletes one, or takes the VM back to it.
-  - A snapshot holds the VM's disk and, where the VM is on, its memory. The guest stands still
-    while its memory is written.
-  - Snapshots lie in the VM's disk and go with the VM.
+  - Creates or deletes a VM snapshot, or reverts the VM to a snapshot.
+  - A snapshot contains the VM's disk and, if the VM is running, its memory. The guest is paused
+    while its memory is saved.
+  - Snapshots are stored inside the VM's disk and stay with the VM.
 options:
   name:
     description: Name of the VM.
@@ -22,13 +22,17 @@ options:
     required: true
     aliases: [vm]
   snapshot:
-    description: Name of the snapshot, of the characters that names of VMs have. Required unless O(state=pruned).
+    description: >-
+      Name of the snapshot. The same characters are allowed as in VM names. Required unless
+      O(state=pruned).
     type: str
   state:
     description:
-      - V(present) takes the snapshot, unless there is one of that name. One that failed is taken again.
-      - V(absent) deletes it.
-      - V(reverted) takes the VM back to it, each time; what the VM did since is lost.
+      - V(present) takes the snapshot, unless a snapshot with that name exists. A failed snapshot is
+        taken again.
+      - V(absent) deletes the snapshot.
+      - V(reverted) reverts the VM to the snapshot on every run. All changes since the snapshot are
+        lost.
       - V(pruned) only applies O(keep). Added in version 0.11.0.
     type: str
     choices: [present, absent, reverted, pruned]
@@ -52,23 +56,24 @@ options:
         description: Apply the rules only to snapshots whose names begin with this text. The default is all snapshots.
         type: str
   description:
-    description: Free text to keep with a new snapshot.
+    description: Free-form description of a new snapshot.
     type: str
   power:
     description:
-      - What the VM does after O(state=reverted).
-      - V(as_it_was) is what it did when the snapshot was taken.
-      - A VM whose memory is not in the snapshot boots with its present settings. One whose memory is goes on
-        with those it had then, until its next start.
+      - Power state of the VM after O(state=reverted).
+      - V(as_it_was) is the power state at the time of the snapshot.
+      - If the snapshot contains no memory, the VM boots with its current settings. If the snapshot
+        contains memory, the VM resumes with the settings that it had at that time, until its next
+        start.
     type: str
     choices: [as_it_was, running, stopped]
     default: as_it_was
   wait:
-    description: Whether to wait until it is done.
+    description: Wait until the operation has finished.
     type: bool
     default: true
   wait_timeout:
-    description: How many seconds to wait.
+    description: Seconds to wait before the task fails.
     type: float
     default: 300
 attributes:
@@ -89,26 +94,26 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Keep what is there before the upgrade
+- name: Take a snapshot before the upgrade
   blixard.core.blixard_vm_snapshot:
     name: web1
     snapshot: before-upgrade
     description: web server 1.2
 
-- name: Go back to it
+- name: Revert to the snapshot
   blixard.core.blixard_vm_snapshot:
     name: web1
     snapshot: before-upgrade
     state: reverted
 
-- name: Go back to it, and leave the VM off
+- name: Revert to the snapshot and leave the VM stopped
   blixard.core.blixard_vm_snapshot:
     name: web1
     snapshot: before-upgrade
     state: reverted
     power: stopped
 
-- name: Delete it
+- name: Delete the snapshot
   blixard.core.blixard_vm_snapshot:
     name: web1
     snapshot: before-upgrade
@@ -129,7 +134,7 @@ EXAMPLES = r"""
 
 RETURN = r"""
 snapshot:
-  description: The snapshot; null when it is absent, or in check mode when it is new.
+  description: The snapshot. Null if it is absent, and for a new snapshot in check mode.
   returned: success
   type: dict
   sample:
@@ -150,20 +155,20 @@ pruned:
   sample: [nightly-20260101]
   version_added: "0.11.0"
 vm:
-  description: The VM, when it was looked at; else null.
+  description: The VM, if the task retrieved it. Null otherwise.
   returned: success
   type: dict
 diff:
-  description: The snapshot, or what the VM is taken back to, before and after, as YAML texts.
+  description: The snapshot, or the snapshot that the VM is reverted to, before and after the task, as YAML.
   returned: success
   type: dict
 msg:
-  description: One line for people.
+  description: A short summary.
   returned: always
   type: str
   sample: snapshot before-upgrade of web1 taken in 2.4 s, with the guest's memory
 error:
-  description: What the API said, when the task failed.
+  description: Details of the error.
   returned: failure
   type: dict
   contains:
@@ -172,18 +177,26 @@ error:
       type: str
       sample: resource_exhausted
     message:
-      description: One sentence.
+      description: Human-readable error message. The wording can change between versions.
       type: str
-      sample: "no space for the guest's memory: 2048 MiB, and 512 MiB are free"
+      sample: "not enough free space to save the guest's memory: 2048 MiB are needed, and 512 MiB are free"
     field:
-      description: The field of the request, or the option, that the error is about.
+      description: The request field or option that caused the error.
       type: str
       sample: snapshot
+    reason:
+      description:
+        - Machine-readable cause of the error, such as V(not_ready), V(node_full) or V(fencing_required).
+          Use this value in conditions instead of matching the message.
+        - The meaning of a value never changes. Later versions add values.
+      returned: when the daemon reports a reason
+      type: str
+      version_added: 0.11.0
     retry_after:
-      description: Seconds after which to try again, if the API knows.
+      description: Seconds to wait before a retry, if the API provides a value.
       type: float
     endpoint:
-      description: Which endpoint said so; empty when none was asked.
+      description: The endpoint that returned the error. Empty if no endpoint was called.
       type: str
       sample: unix:///run/blixard/api.sock
 """

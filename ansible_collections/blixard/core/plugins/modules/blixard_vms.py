@@ -11,41 +11,44 @@ module: blixard_vms
 short_description: Manage a set of virtual machines of a Blixard cluster
 version_added: "0.9.0"
 description:
-  - Creates, changes and deletes many VMs in one task, several at a time. Each is handled as
-    M(blixard.core.blixard_vm) does it.
+  - Creates, updates and deletes many VMs concurrently in one task. Each VM is handled in the same
+    way as by M(blixard.core.blixard_vm).
   - With O(purge), VMs that have the labels of O(selector) and are not listed are deleted.
 options:
   defaults:
     description:
-      - Options for every VM that does not set them itself. Labels are merged, other options are replaced
-        whole.
-      - A VM with a state of its own other than V(started) does not inherit O(defaults.wait_for) and
-        O(defaults.wait_for_console).
+      - Default options for every VM. Labels are merged with a VM's labels. For other options, the
+        VM's value replaces the default.
+      - A VM that sets its own state to a value other than V(started) does not inherit
+        O(defaults.wait_for) and O(defaults.wait_for_console).
     type: dict
   vms:
-    description: The VMs. Work on them begins in this order.
+    description: The VMs, in the order in which processing starts.
     type: list
     elements: dict
     required: true
   selector:
-    description: Labels that mark the set. Every listed VM gets them in addition to its own.
+    description: Labels that identify the set. They are added to the labels of every listed VM.
     type: dict
   purge:
     description:
-      - Delete the VMs that have all labels of O(selector) and are not in O(vms), with their root disks. An
-        empty O(vms) deletes the whole set.
-      - This happens last, and only if no listed VM has failed.
-      - O(defaults.tenant) limits it to one tenant. O(defaults.force) and O(defaults.stop_timeout) apply.
+      - Delete the VMs that have all labels of O(selector) and are not in O(vms), with their root
+        disks. An empty O(vms) deletes the whole set.
+      - Purging happens last, and only if no listed VM has failed.
+      - O(defaults.tenant) limits purging to one tenant. O(defaults.force) and
+        O(defaults.stop_timeout) apply.
     type: bool
     default: false
   concurrency:
-    description: How many VMs are handled at a time, waiting included. From 1 to 64.
+    description: >-
+      Number of VMs to process concurrently, including VMs that the task is waiting for. From 1 to
+      64.
     type: int
     default: 8
   fail_fast:
     description:
-      - Skip the remaining VMs after the first failure. Otherwise that happens only if the cluster is
-        unavailable. The task fails either way.
+      - Skip the remaining VMs after the first failure. By default, VMs are skipped only if the
+        cluster is unavailable. The task fails in either case.
     type: bool
     default: false
   wait:
@@ -59,7 +62,7 @@ options:
 attributes:
   check_mode:
     support: full
-    details: Each VM is planned alone, so placement and quotas do not count the other new ones.
+    details: Each VM is planned separately, so placement and quota checks ignore the other new VMs.
   diff_mode:
     support: full
   action:
@@ -89,7 +92,7 @@ EXAMPLES = r"""
       - name: web2
         vcpus: 2
 
-- name: Restart them one at a time
+- name: Restart the VMs one at a time
   blixard.core.blixard_vms:
     concurrency: 1
     fail_fast: true
@@ -115,16 +118,16 @@ vms:
       type: str
       sample: web1
     changed:
-      description: Whether it changed.
+      description: Whether the VM changed.
       type: bool
     failed:
-      description: Whether it failed.
+      description: Whether the task failed for this VM.
       type: bool
     skipped:
-      description: Whether it was skipped after a failure.
+      description: Whether the VM was skipped after a failure.
       type: bool
     msg:
-      description: What happened.
+      description: A short summary for this VM.
       type: str
       sample: web1 started on node1 in 0.6 s
     vm:
@@ -142,7 +145,7 @@ msg:
   returned: always
   sample: 2 VMs changed, 1 VM purged
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: blixard_volume
-short_description: Manage one volume of a Blixard cluster
+short_description: Manage a volume of a Blixard cluster
 version_added: "0.2.0"
 description:
-  - Creates, grows or deletes a volume, a disk that outlives the VMs it is attached to.
-  - M(blixard.core.blixard_vm) attaches volumes with its option O(blixard.core.blixard_vm#module:disks).
+  - Creates, grows or deletes a volume. A volume is a disk that exists independently of the VMs that
+    it is attached to.
+  - M(blixard.core.blixard_vm) attaches volumes with its option
+    O(blixard.core.blixard_vm#module:disks).
 options:
   name:
     description: Name of the volume, a DNS label.
@@ -20,30 +22,32 @@ options:
     required: true
   state:
     description:
-      - V(present) makes sure that the volume exists, which needs O(size) for a new one.
-      - V(absent) deletes the volume with its data. That is refused while a VM has it, or while a
-        guest has not let go of it.
+      - V(present) ensures that the volume exists. A new volume requires O(size).
+      - V(absent) deletes the volume and its data. This fails while the volume is attached to a VM,
+        or while a guest has not released it.
     type: str
     choices: [present, absent]
     default: present
   size:
     description:
-      - Size in MiB, or with a unit, as V(10GiB). A volume grows, which a running guest sees at once,
-        and never shrinks.
-      - Without it, the size of an existing volume stays as it is.
+      - Size in MiB or with a unit, such as V(10GiB). A volume can grow but cannot shrink. A running
+        guest sees the new size immediately.
+      - If omitted, an existing volume keeps its size.
     type: str
   tenant:
     description:
-      - Tenant that the volume belongs to. For a new one, the default is the token's own tenant, or V(default).
-      - It cannot change. Only VMs of the same tenant can have the volume.
+      - Tenant that owns the volume. The default for a new volume is the token's tenant, or
+        V(default).
+      - This module cannot change the tenant. The volume can be attached only to VMs of the same
+        tenant.
     type: str
     version_added: "0.4.0"
   wait:
-    description: Wait until the node has made, grown or removed the volume.
+    description: Wait until the node has created, grown or removed the volume.
     type: bool
     default: true
   wait_timeout:
-    description: Seconds to wait for that before the task fails.
+    description: Seconds to wait before the task fails.
     type: float
     default: 300.0
 attributes:
@@ -63,28 +67,28 @@ seealso:
 """
 
 EXAMPLES = r"""
-- name: Make a volume
+- name: Create a volume
   blixard.core.blixard_volume:
     name: data
     size: 10GiB
 
-- name: Attach it to a VM, running or not
+- name: Attach the volume to a running or stopped VM
   blixard.core.blixard_vm:
     name: web1
     disks:
       - volume: data
 
-- name: Grow it while the guest runs
+- name: Grow the volume while the guest runs
   blixard.core.blixard_volume:
     name: data
     size: 20GiB
 
-- name: Detach it
+- name: Detach the volume
   blixard.core.blixard_vm:
     name: web1
     disks: []
 
-- name: Delete it
+- name: Delete the volume
   blixard.core.blixard_volume:
     name: data
     state: absent
@@ -92,7 +96,7 @@ EXAMPLES = r"""
 
 RETURN = r"""
 volume:
-  description: The volume after the task, as the API shows it; null when it is absent.
+  description: The volume after the task, as returned by the API. Null if the volume is absent.
   returned: success
   type: dict
   sample:
@@ -107,22 +111,22 @@ volume:
     revision: 1
     created_at_ms: 1790000000000
 actions:
-  description: What the cluster does, or in check mode would do.
+  description: The actions that the cluster performs, or would perform in check mode.
   returned: success
   type: list
   elements: str
   sample: [create]
 diff:
-  description: The declared part of the volume before and after, as YAML texts.
+  description: The volume's desired state before and after the task, as YAML.
   returned: success
   type: dict
 msg:
-  description: One line for people.
+  description: A short summary.
   returned: always
   type: str
   sample: data created
 error:
-  description: What the API said, when the task failed.
+  description: Details of the error.
   returned: failure
   type: dict
   contains:
@@ -131,18 +135,26 @@ error:
       type: str
       sample: invalid_argument
     message:
-      description: One sentence.
+      description: Human-readable error message. The wording can change between versions.
       type: str
-      sample: "9 MiB is smaller than volume data, 10 MiB: a volume only grows"
+      sample: "9 MiB is smaller than volume data (10 MiB): a volume cannot shrink"
     field:
-      description: The field of the request, or the option, that the error is about.
+      description: The request field or option that caused the error.
       type: str
       sample: size_mib
+    reason:
+      description:
+        - Machine-readable cause of the error, such as V(not_ready), V(node_full) or V(fencing_required).
+          Use this value in conditions instead of matching the message.
+        - The meaning of a value never changes. Later versions add values.
+      returned: when the daemon reports a reason
+      type: str
+      version_added: 0.11.0
     retry_after:
-      description: Seconds after which to try again, if the API knows.
+      description: Seconds to wait before a retry, if the API provides a value.
       type: float
     endpoint:
-      description: Which endpoint said so; empty when none was asked.
+      description: The endpoint that returned the error. Empty if no endpoint was called.
       type: str
       sample: unix:///run/blixard/api.sock
 """

@@ -32,11 +32,11 @@ def of_vm(args: Mapping, find: Find, within: str = "") -> dict:
     password, field = args.get("password"), within + "password"
     if isinstance(password, (int, float, date, list, Mapping)):
         # YAML reads 0123 as 83 and yes as true, so the password would not be the intended text.
-        raise ApiError("invalid_argument", "YAML did not read it as a text: quote it", field=field)
+        raise ApiError("invalid_argument", "YAML did not parse the value as a string: quote it", field=field)
     if password is not None:
         password = str(password)
         if _saved_text.is_in_typographic_quotes(password):
-            message = "it stands in typographic quotes, which would be a part of it: write straight ones"
+            message = "the value is enclosed in typographic quotes, which would become part of the password: use straight quotes"
             raise ApiError("invalid_argument", message, field=field)
         result["password"] = password_hash(password, result, field)
     return result
@@ -78,7 +78,7 @@ def _keys(given: str, find: Find, field: str) -> list[str]:
         with open(path, "rb") as file:
             data = file.read(FILE_BYTES_MAX + 1)
         if len(data) > FILE_BYTES_MAX:
-            raise ApiError("invalid_argument", f"{path} is too large for keys: at most 1 MiB", field=field)
+            raise ApiError("invalid_argument", f"{path} is too large for a key file: the maximum is 1 MiB", field=field)
         return _public_keys.read(_saved_text.decode(data))
     except OSError as error:
         raise ApiError("invalid_argument", f"{path}: {error.strerror}", field=field) from error

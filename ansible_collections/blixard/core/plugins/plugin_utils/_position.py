@@ -30,7 +30,7 @@ def load(path: Path) -> Position | None:
     except FileNotFoundError:
         return None
     except (KeyError, TypeError, ValueError):
-        raise ValueError(f"index_file: {path} holds no index; remove it, or name another file") from None
+        raise ValueError(f"index_file: {path} does not contain an index; remove the file, or use another path") from None
 
 
 def save(path: Path, position: Position) -> None:

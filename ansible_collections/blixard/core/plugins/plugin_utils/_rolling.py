@@ -9,7 +9,7 @@ from __future__ import annotations
 from ansible_collections.blixard.core.plugins.module_utils._text import binary_size
 
 MOVES = ("live", "offline", "restart")
-LEFT_HALF_WAY = "an earlier run has left it half-way"
+LEFT_HALF_WAY = "unfinished in an earlier run"
 
 
 def turns(works, seen, at_once=1, without_majority=False):
@@ -61,7 +61,7 @@ def forecast(works, order):
         lines.append("{0}: {1}".format(work["host"], _reasons(work)))
         lines += ["  " + _step(step) for step in _steps(work["plan"])]
     if any(_steps(work["plan"]) for work in plans):
-        lines += ["", "In all, by what returns to the hosts:"]
+        lines += ["", "Totals for each value of blixard_return:"]
         lines += ["  {0:7} {1}".format(which + ":", _sum(plans, which)) for which in ("pinned", "all", "none")]
     return "\n".join(lines)
 
@@ -73,14 +73,14 @@ def _reasons(work):
         reasons.append("{0} package{1} to upgrade".format(count, "" if count == 1 else "s"))
     if work["left"]:
         reasons.append(LEFT_HALF_WAY)
-    text = ", ".join(reasons) or "the operator's tasks"
-    return text if work["why"] else text + "; it is emptied if that makes a reboot necessary"
+    text = ", ".join(reasons) or "custom upgrade tasks"
+    return text if work["why"] else text + "; the host is drained if a reboot becomes necessary"
 
 
 def _step(step):
     if step["way"] in MOVES:
         size = ": " + binary_size(step["bytes"]) if step["bytes"] else ""
-        return "{0} to {1}{2}".format(step["name"], step["target"] or "where it fits then", size)
+        return "{0} to {1}{2}".format(step["name"], step["target"] or "a node selected at that time", size)
     text = "{0} is shut down" if step["way"] == "shut_down" else "{0} stays"
     return "{0}: {1}".format(text.format(step["name"]), step["reason"])
 
@@ -106,7 +106,7 @@ def _sum(plans, which):
                 moved.append(name)
                 where[name] = node
     size = sum(sizes[name] for name in moved)
-    text = "{0} move{1}".format(len(moved), "" if len(moved) == 1 else "s")
+    text = "{0} migration{1}".format(len(moved), "" if len(moved) == 1 else "s")
     text += ", " + binary_size(size) if size else ""
     return text + (", about {0}".format(duration(size / rate)) if rate and size else "")
 
@@ -159,7 +159,7 @@ def table(outcomes):
     summary = "{0} of {1} hosts rebooted".format(rebooted, len(outcomes))
     finished = sum(map(_only_finished, outcomes))
     if finished:
-        summary += ", and {0} finished for an earlier run".format(finished)
+        summary += ", and {0} from an earlier run finished".format(finished)
     return "\n".join([summary, *lines, *below])
 
 
@@ -171,7 +171,7 @@ def _only_finished(outcome):
 def _reboot(outcome):
     if outcome.get("rebooted"):
         return duration(outcome["reboot_seconds"])
-    return "no longer due" if _only_finished(outcome) else "-"
+    return "no longer needed" if _only_finished(outcome) else "-"
 
 
 def _moves(operation):

@@ -59,7 +59,7 @@ def _value(name: str, option: Mapping, value: Any, field: str, warnings: list[st
 def quoted(field: str, value: Any) -> list[str]:
     """Return a warning if the value is in typographic quotes, which YAML treats as part of the string."""
     if isinstance(value, str) and _saved_text.is_in_typographic_quotes(value):
-        return [f"{field}: its typographic quotes are a part of the value. Write straight ones if that is not meant"]
+        return [f"{field}: the typographic quotes are part of the value. Use straight quotes if this is not intended"]
     return []
 
 

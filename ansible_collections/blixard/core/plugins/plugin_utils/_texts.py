@@ -68,21 +68,21 @@ def _text(name, value, field, secret):
             return value, ""  # an integer converts to a string without loss
         value, what = _mac(value), "a number"
     elif isinstance(value, bool):
-        what = "a yes or no"
+        what = "a boolean"
     elif isinstance(value, float):
         if name in _SIZES:
             return value, ""
         what = "a number"
     elif isinstance(value, datetime):
-        what = "a time"
+        what = "a timestamp"
     elif isinstance(value, Mapping):
         value, what = plain(value), "a mapping"
     elif isinstance(value, (list, tuple)):
         value, what = plain(value), "a list"
     else:
         return value, ""
-    understood = "" if secret else " and understood as the text {0!r}".format(str(value))
-    return value, "{0}: it was given as {1}{2}. Quote it if that is not what is meant".format(
+    understood = "" if secret else " and converted to the string {0!r}".format(str(value))
+    return value, "{0}: the value was given as {1}{2}. Quote the value if this is not intended".format(
         field, what, understood
     )
 

@@ -65,7 +65,7 @@ class Watcher:
         if self.position.cluster in ("", newest.cluster) and self.position.index <= newest.index:
             return self.position.index
         _log.warning(
-            "blixard: index %d is from another cluster, or from before a restore; going on after index %d",
+            "blixard: index %d is from another cluster, or from before a restore; continuing after index %d",
             self.position.index,
             newest.index,
         )

@@ -1,12 +1,12 @@
 ---
-# Moves the guests off a node whose disk fails:
+# Drains a node whose disk fails:
 #
 #   ansible-rulebook -i inventories/localhost.yml --rulebook blixard.core.drain_failed_disk
 #
 # The drain uses BLIXARD_ENDPOINT, BLIXARD_CA_FILE and BLIXARD_TOKEN (role operator).
 # Optional variables, given with --env-vars or --vars:
 #   BLIXARD_EVENTS_TOKEN  token that reads the events (role auditor); not needed if BLIXARD_TOKEN is an admin's
-#   BLIXARD_INDEX_FILE    file that lets a restarted rulebook go on where it stopped
+#   BLIXARD_INDEX_FILE    file that lets a restarted rulebook resume where it stopped
 - name: Drain a node whose disk fails
   hosts: localhost
   match_multiple_rules: true
@@ -24,7 +24,7 @@
 
     - name: Drain the node
       condition: event.blixard.type == "disk_failed"
-      # A fault that hits all nodes at once must not take them all out of service.
+      # A fault that affects all nodes at once must not drain all of them.
       throttle:
         once_within: 1 hour
         group_by_attributes:
@@ -38,6 +38,6 @@
             unmovable: leave
             reason: "disk failure ({{ event.blixard.cause }})"
             caller: rulebook drain_failed_disk
-          # The cluster refuses a drain while it carries out another plan.
+          # The cluster rejects a drain while another drain or rebalance is in progress.
           retries: 10
           delay: 60

@@ -1,5 +1,5 @@
 ---
-# What each is for: ansible-doc -t role blixard.core.cluster
+# Documentation of these variables: ansible-doc -t role blixard.core.cluster
 blixard_member_role: ""
 blixard_group: blixard
 blixard_api_port: 8001

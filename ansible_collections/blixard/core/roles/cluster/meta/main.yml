@@ -1,4 +1,4 @@
 ---
 galaxy_info:
   standalone: false
-  description: Makes one cluster of hosts that run blixardd
+  description: Forms a cluster from hosts that run blixardd

@@ -1,6 +1,7 @@
 ---
-# Both are hidden, and with pipelining in no file either: the token opens the cluster once.
-- name: Create a token that lets it in
+# The token admits a host to the cluster. no_log keeps it out of the output, and pipelining keeps it
+# out of temporary files.
+- name: Create an enrolment token
   ansible.builtin.command:
     argv: "{{ ['blixard', 'cluster', 'token', 'create', '--quiet', '--ttl', '15m'] + role }}"
   vars:
@@ -12,7 +13,7 @@
   failed_when: false
   no_log: true
 
-- name: Join by it
+- name: Join the cluster with the token
   ansible.builtin.command:
     argv: "{{ ['blixard', 'cluster', 'join', '--quiet', '--token-file', '-'] + addresses }}"
     stdin: "{{ blixard_token.stdout }}"
@@ -27,7 +28,7 @@
   no_log: true
   when: blixard_token.rc | default(1) == 0
 
-- name: Say why it could not
+- name: Fail if the host did not join
   ansible.builtin.fail:
     msg: "{{ inventory_hostname }} did not join: {{ blixard_joined.stderr | default(blixard_token.stderr, true) }}"
   when: not ansible_check_mode and blixard_joined.rc | default(1) != 0

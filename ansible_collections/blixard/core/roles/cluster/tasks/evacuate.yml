@@ -1,5 +1,5 @@
 ---
-- name: Move all its VMs, running or not
+- name: Migrate all running and stopped VMs off the node
   ansible.builtin.command:
     argv: "{{ ['blixard', 'node', 'drain', blixard_remove, '--all', '--reason', 'being removed'] + dry_run }}"
   vars:
@@ -8,7 +8,7 @@
   changed_when: true
   check_mode: false
 
-- name: Show where they go
+- name: Show the target of each VM
   ansible.builtin.debug:
     msg: "{{ blixard_evacuated.stdout }}"
 
@@ -18,7 +18,7 @@
   register: blixard_stored
 
 # The command adds to an image's prefetch list; the module would replace it.
-- name: Copy the images that only it has
+- name: Copy the images that only this node has
   ansible.builtin.command:
     argv: [blixard, image, prefetch, --timeout, 1h, "{{ item.name }}:{{ item.version }}", "{{ blixard_member }}"]
   loop: "{{ blixard_stored.images | selectattr('holders', 'eq', [blixard_remove]) }}"

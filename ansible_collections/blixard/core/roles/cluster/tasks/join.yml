@@ -1,5 +1,5 @@
 ---
-- name: Look at hosts that this run leaves out
+- name: Query the hosts that are not part of this run
   ansible.builtin.command:
     argv: [blixard, cluster, status, --output, json]
   loop: "{{ groups[blixard_group] | default([]) | difference(ansible_play_hosts_all) }}"
@@ -11,18 +11,19 @@
   ignore_unreachable: true
   check_mode: false
 
-# The largest one, or else the first host's. A fact, since the hosts say something else once they joined.
+# Choose the largest cluster, or the first host's cluster in a tie. This is stored as a fact because
+# the hosts report a different status after they have joined.
 - name: Choose the cluster to join
   ansible.builtin.set_fact:
     blixard_seed: "{{ blixard_hosts[blixard_largest] }}"
     blixard_seed_status: "{{ blixard_statuses[blixard_largest] }}"
   run_once: true
 
-- name: Join it
+- name: Join the cluster
   ansible.builtin.include_tasks: enter.yml
   when: blixard_records | length == 0
 
-- name: Change the part of who is in it
+- name: Update the Raft role of an existing member
   ansible.builtin.include_tasks: part.yml
   when:
     - blixard_records | length > 0
@@ -45,7 +46,7 @@
   delegate_to: "{{ blixard_seed }}"
   run_once: true
 
-- name: Say who belongs to it
+- name: Show the members
   ansible.builtin.debug:
     msg: "{{ members | map(attribute='role') | zip(members | map(attribute='name')) | map('join', ' ') | join(', ') }}"
   vars:

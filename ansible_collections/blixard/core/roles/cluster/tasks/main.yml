@@ -1,5 +1,5 @@
 ---
-- name: Look who is with whom
+- name: Get each host's cluster status
   ansible.builtin.command:
     argv: [blixard, cluster, status, --output, json]
   register: blixard_seen
@@ -11,6 +11,6 @@
   failed_when: blixard_seen.rc != 0 and not ansible_check_mode
 
 # In check mode a new host has no daemon yet.
-- name: Make them one cluster
+- name: Form the cluster
   ansible.builtin.include_tasks: join.yml
   when: ansible_play_hosts | map('extract', hostvars, ['blixard_seen', 'rc']) | select | length == 0

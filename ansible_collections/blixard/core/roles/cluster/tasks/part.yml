@@ -1,5 +1,5 @@
 ---
-- name: Change its part
+- name: Change the Raft role
   ansible.builtin.command:
     argv: "{{ ['blixard', 'cluster'] + parts[blixard_member_role] + [blixard_member] }}"
   vars:

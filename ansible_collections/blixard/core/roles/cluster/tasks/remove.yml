@@ -5,7 +5,7 @@
   register: blixard_reached
   ignore_unreachable: true
 
-- name: Ask the host about its cluster
+- name: Get the host's cluster status
   ansible.builtin.command:
     argv: [blixard, cluster, status, --output, json]
   register: blixard_seen
@@ -14,7 +14,7 @@
   check_mode: false
   when: blixard_reached is reachable
 
-- name: Note its answer
+- name: Record the host's view of the cluster
   ansible.builtin.set_fact:
     blixard_view: "{{ blixard_own_view if blixard_seen.rc | default(1) == 0 else {} }}"
 
@@ -26,11 +26,11 @@
   run_once: true
   when: blixard_removers | length == 0
 
-- name: Continue on one member that stays
+- name: Continue on one of the remaining members
   ansible.builtin.include_tasks: remove_member.yml
   when: inventory_hostname == blixard_removers[0].host
 
-- name: Stop the daemon and etcd on the removed host, and delete its keys for etcd
+- name: Stop the daemon and etcd on the removed host, and delete its etcd keys
   ansible.builtin.command:
     argv:
       - /usr/local/sbin/blixard-etcd

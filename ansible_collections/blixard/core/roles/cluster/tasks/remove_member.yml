@@ -10,7 +10,7 @@
     msg: "{{ blixard_remove }} is not in the cluster (nodes: {{ blixard_names | join(', ') }})"
   when: blixard_remove not in blixard_names
 
-- name: Look whether etcd can do without it
+- name: Check that the node's etcd member can be removed
   ansible.builtin.command:
     argv: [/usr/local/sbin/blixard-etcd, expel, "{{ blixard_remove }}", --dry-run]
   register: blixard_in_etcd
@@ -18,22 +18,23 @@
   check_mode: false
   when: blixard_has_etcd
 
-- name: Empty and remove the node
+- name: Drain and remove the node
   when: blixard_remove in blixard_names
   block:
-    # The leader does not know whether an agent is alive, so the host's own answer counts too.
-    - name: Refuse to give up the data of a live node
+    # The leader does not track the liveness of agents, so a response from the host itself also
+    # counts.
+    - name: Refuse to discard the data of a live node
       ansible.builtin.fail:
-        msg: "{{ blixard_remove }} still answers. Run again without blixard_data_lost to move its VMs."
+        msg: "{{ blixard_remove }} is still reachable. Run again without blixard_data_lost to migrate its VMs."
       when:
         - blixard_data_lost | bool
         - blixard_leaving.state in ['ready', 'catching_up'] or blixard_leaving.id in blixard_views | map(attribute='id')
 
-    - name: Move its data to other nodes
+    - name: Migrate the node's data to other nodes
       ansible.builtin.include_tasks: evacuate.yml
       when: not blixard_data_lost | bool and blixard_leaving.state not in ['unreachable', 'joining']
 
-    - name: Remove it from the cluster
+    - name: Remove the node from the cluster
       ansible.builtin.command:
         argv: "{{ ['blixard', 'cluster', 'remove', '--yes', blixard_remove] + data_lost }}"
       vars:
@@ -43,16 +44,16 @@
     - name: Report the removal
       ansible.builtin.debug:
         msg: >-
-          {{ blixard_remove }}
-          {{ 'would be removed.' if ansible_check_mode else 'was removed. Take it out of the inventory.' }}
+          {{ blixard_remove }} {{ 'would be removed.' if ansible_check_mode else 'was removed.
+          Remove it from the inventory.' }}
       changed_when: ansible_check_mode
 
-- name: Remove its member from etcd
+- name: Remove the node's etcd member
   ansible.builtin.command:
     argv: [/usr/local/sbin/blixard-etcd, expel, "{{ blixard_remove }}"]
   changed_when: true
   when: blixard_in_etcd.stdout | default('') | length > 0
 
-- name: Note that it is gone
+- name: Record the removal
   ansible.builtin.set_fact:
     blixard_gone: true

@@ -1,5 +1,5 @@
 ---
-# What each is for: ansible-doc -t role blixard.core.etcd
+# Documentation of these variables: ansible-doc -t role blixard.core.etcd
 blixard_etcd_members: 3
 blixard_etcd_hosts: []
 blixard_etcd_address: ""

@@ -1,10 +1,10 @@
 #!/bin/sh
-# Looks after the etcd that the Ansible role blixard.core.etcd has set up.
+# Manages the etcd that the Ansible role blixard.core.etcd has set up.
 #
 #   blixard-etcd ctl ARGUMENTS...   etcdctl, with this host's certificate
 #   blixard-etcd backup KEEP        save a snapshot of this member, and keep the newest KEEP
 #
-# The other commands are steps of the roles.
+# The other commands are used internally by the roles.
 set -eu
 umask 077
 export LC_ALL=C
@@ -12,8 +12,8 @@ export LC_ALL=C
 FILES=/etc/blixard/etcd
 DATA=/var/lib/etcd/blixard
 BACKUPS=/var/backups/blixard-etcd
-# Whom a member without data begins with. It is gone after a boot, so a member that has lost its data
-# never founds a second etcd.
+# The initial cluster settings for a member without data. The file disappears on reboot, so a member
+# that has lost its data never creates a second etcd cluster.
 FIRST_START=/run/blixard-etcd.env
 OWN=https://127.0.0.1:2379
 MEMBER_NAME=blixard-etcd-member
@@ -34,22 +34,23 @@ ctl_own() {
     (ETCDCTL_ENDPOINTS=$OWN ctl "$@")
 }
 
-# patiently SECONDS COMMAND...: until it succeeds. etcd has no event for "elected" or "caught up".
-patiently() {
+# retry SECONDS COMMAND...: run a command until it succeeds. etcd has no event for "elected" or
+# "caught up".
+retry() {
     end=$(($(date +%s) + $1))
     shift
-    until said=$("$@" 2>&1); do
-        if [ "$(date +%s)" -ge "$end" ]; then fail "$(echo "$said" | tail -n 3)"; fi
+    until output=$("$@" 2>&1); do
+        if [ "$(date +%s)" -ge "$end" ]; then fail "$(echo "$output" | tail -n 3)"; fi
         sleep 1
     done
-    echo "$said"
+    echo "$output"
 }
 
-truth() {
+json_bool() {
     if "$@" >/dev/null 2>&1; then echo true; else echo false; fi
 }
 
-# --- What is on this host
+# --- Host inspection
 
 own_address() {
     device=$(ip -4 route show default | sed -n 's/.* dev \([^ ]*\).*/\1/p' | head -n 1)
@@ -60,30 +61,30 @@ is_fresh() {
     openssl x509 -in "$FILES/$1.pem" -noout -checkend $YEAR_SECONDS
 }
 
-# survey HOST NODE_DATA [ADDRESS]: as JSON. It changes nothing.
+# survey HOST NODE_DATA [ADDRESS]: print the host's etcd status as JSON, without changing anything.
 survey() {
     # shellcheck source=/dev/null
     release=$(. /etc/os-release && echo "${VERSION_ID:-999}")
     cat <<END
 {"host": "$1", "address": "${3:-$(own_address)}", "release": ${release%%.*},
- "trusts": "$(sha256sum $FILES/ca.pem 2>/dev/null | cut -d' ' -f1)", "signs": $(truth ls $FILES/ca.key $FILES/ca.pem),
- "client_fresh": $(truth is_fresh client), "member_fresh": $(truth is_fresh member),
+ "trusts": "$(sha256sum $FILES/ca.pem 2>/dev/null | cut -d' ' -f1)", "signs": $(json_bool ls $FILES/ca.key $FILES/ca.pem),
+ "client_fresh": $(json_bool is_fresh client), "member_fresh": $(json_bool is_fresh member),
  "url": "$(sed -n 's/^ETCD_ADVERTISE_CLIENT_URLS=//p' $FILES/member.env 2>/dev/null)",
- "has_data": $(truth test -d $DATA/member), "other_etcd": $(truth test -d /var/lib/etcd/default/member),
- "is_node": $(truth test -d "$2/pki")}
+ "has_data": $(json_bool test -d $DATA/member), "other_etcd": $(json_bool test -d /var/lib/etcd/default/member),
+ "is_node": $(json_bool test -d "$2/pki")}
 END
 }
 
-# --- Certificates. A host's own keys never leave it.
+# --- Certificates. A host's private keys never leave the host.
 
-# need_key NAME
-need_key() {
+# ensure_key NAME
+ensure_key() {
     if [ -s "$FILES/$1.key" ]; then return; fi
     key=$(openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256)
     echo "$key" | put "$FILES/$1.key" 600
 }
 
-# put FILE MODE: standard input, whole or not at all.
+# put FILE MODE: write standard input to a file atomically.
 put() {
     cat >"$1.new"
     chmod "$2" "$1.new"
@@ -92,7 +93,7 @@ put() {
 }
 
 authority() {
-    need_key ca
+    ensure_key ca
     certificate=$(openssl req -new -x509 -key $FILES/ca.key -days $((3 * DAYS)) -subj "/CN=Blixard etcd CA" \
         -addext keyUsage=critical,keyCertSign)
     echo "$certificate" | put $FILES/ca.pem 644
@@ -100,12 +101,12 @@ authority() {
 
 # request client NAME | request member
 request() {
-    need_key "$1"
+    ensure_key "$1"
     if [ "$1" = member ]; then chown etcd "$FILES/$1.key"; fi
     openssl req -new -key "$FILES/$1.key" -subj "/CN=${2:-$MEMBER_NAME}"
 }
 
-# sign client | sign member ADDRESS: the request on standard input.
+# sign client | sign member ADDRESS: sign the certificate request on standard input.
 sign() {
     extensions=$(mktemp)
     trap 'rm -f "$extensions"' EXIT
@@ -121,19 +122,20 @@ sign() {
 
 # --- Members
 
-# A line for each: id, started or unstarted, name, peer URL, client URL, whether it is a learner.
+# Print one line per member: ID, started or unstarted, name, peer URL, client URL, whether it is a
+# learner.
 list() {
-    ctl member list 2>/dev/null || fail "etcd does not answer at ${ETCDCTL_ENDPOINTS:-$(cat $FILES/endpoints)}"
+    ctl member list 2>/dev/null || fail "etcd is unreachable at ${ETCDCTL_ENDPOINTS:-$(cat $FILES/endpoints)}"
 }
 
-list_if_well() {
-    ctl get /blixard-health >/dev/null 2>&1 || fail "no majority of etcd's members answers"
+list_if_healthy() {
+    ctl get /blixard-health >/dev/null 2>&1 || fail "etcd has no quorum"
     list
 }
 
-# drop ID: etcd refuses while its members have not been connected for some seconds.
+# drop ID: remove a member. etcd refuses until its members have been connected for several seconds.
 drop() {
-    patiently 60 drop_once "$1" >/dev/null
+    retry 60 drop_once "$1" >/dev/null
 }
 
 drop_once() {
@@ -141,19 +143,19 @@ drop_once() {
     if echo "$members" | grep -q "^$1,"; then ctl member remove "$1"; fi
 }
 
-# admit NAME PEER_URL: as a learner, which costs no majority if it never starts. Prints whom it begins with.
-# What is left of an earlier member there, or of an interrupted run, goes first.
+# admit NAME PEER_URL: add a learner, which does not affect quorum if it never starts, and print its
+# initial cluster. Leftovers of an earlier member or of an interrupted run are removed first.
 admit() {
-    members=$(patiently 60 list)
+    members=$(retry 60 list)
     for id in $(echo "$members" | awk -F ', ' -v name="$1" -v url="$2" \
         '$3 == name || $4 == url || $2 == "unstarted" {print $1}'); do
         drop "$id"
     done
-    added=$(patiently 60 ctl member add "$1" --learner --peer-urls "$2")
+    added=$(retry 60 ctl member add "$1" --learner --peer-urls "$2")
     echo "$added" | sed -n 's/^ETCD_INITIAL_CLUSTER="\(.*\)"$/\1/p'
 }
 
-# begin new|existing MEMBERS: the first start of this member.
+# begin new|existing MEMBERS: start this member for the first time.
 begin() {
     set_aside
     trap 'rm -f $FIRST_START' EXIT
@@ -164,7 +166,7 @@ begin() {
 
 start() {
     systemctl --quiet enable etcd.service
-    systemctl start etcd.service || fail "etcd does not start: $(journalctl -q -o cat -n 5 -u etcd.service)"
+    systemctl start etcd.service || fail "etcd failed to start: $(journalctl -q -o cat -n 5 -u etcd.service)"
 }
 
 set_aside() {
@@ -172,9 +174,9 @@ set_aside() {
     if [ -d $DATA ]; then mv $DATA "$DATA.before-$(date -u +%Y%m%dT%H%M%SZ)"; fi
 }
 
-# promote PEER_URL: once it has caught up.
+# promote PEER_URL: make a learner a voter once it has caught up.
 promote() {
-    patiently 300 promote_once "$1" >/dev/null
+    retry 300 promote_once "$1" >/dev/null
 }
 
 promote_once() {
@@ -183,9 +185,9 @@ promote_once() {
     if [ -n "$id" ]; then ctl member promote "$id"; fi
 }
 
-# expel NAME [--dry-run]: says so where NAME was a member.
+# expel NAME [--dry-run]: remove a member. Prints a line only if NAME was a member.
 expel() {
-    members=$(patiently 60 list_if_well)
+    members=$(retry 60 list_if_healthy)
     id=$(echo "$members" | awk -F ', ' -v name="$1" '$3 == name {print $1}')
     if [ -z "$id" ]; then return; fi
     if [ "$(echo "$members" | grep -c ', false$')" -eq 1 ] && echo "$members" | grep -q "^$id,.*, false$"; then
@@ -195,7 +197,8 @@ expel() {
     echo "$1 is a member of etcd"
 }
 
-# leave NODE_DATA: this host was removed. With its keys it could go on writing the cluster's log.
+# leave NODE_DATA: clean up a removed host, whose keys would still allow it to write to the
+# cluster's log.
 leave() {
     systemctl --quiet disable --now blixardd.service
     if [ -f $FILES/member.env ]; then
@@ -212,42 +215,42 @@ leave() {
 
 # --- Restarts
 
-# spare COUNT SECONDS: waits until a majority is left without so many members, this one among them.
+# spare COUNT SECONDS: wait until etcd has quorum without COUNT members, including this member.
 spare() {
-    members=$(patiently "$2" list)
+    members=$(retry "$2" list)
     voters=$(echo "$members" | grep -c ', false$')
     if [ "$1" -gt $(((voters - 1) / 2)) ]; then
-        fail "etcd has $voters members, and decides nothing while $1 of them are away: take fewer hosts at once," \
-            "add members, or accept that with blixard_without_majority"
+        fail "etcd has $voters members, and loses quorum while $1 of them are down: process fewer hosts at once," \
+            "add members, or accept this with blixard_without_majority"
     fi
     others=$(echo "$members" | awk -F ', ' -v own="$(setting NAME)" '$6 == "false" && $3 != own {print $5}')
-    patiently "$2" answer $((voters / 2 + $1)) "$others" >/dev/null
+    retry "$2" require_healthy $((voters / 2 + $1)) "$others" >/dev/null
 }
 
-# answer COUNT URLS: whether so many of them are well.
-answer() {
-    silent='' well=0
+# require_healthy COUNT URLS: fail unless at least COUNT of the members are healthy.
+require_healthy() {
+    unreachable='' healthy=0
     for url in $2; do
         if (ETCDCTL_ENDPOINTS=$url ctl get /blixard-health >/dev/null 2>&1); then
-            well=$((well + 1))
+            healthy=$((healthy + 1))
         else
-            silent="$silent $url"
+            unreachable="$unreachable $url"
         fi
     done
-    [ "$well" -ge "$1" ] || fail "etcd cannot do without this member while these do not answer:$silent"
+    [ "$healthy" -ge "$1" ] || fail "etcd would lose quorum without this member, because these members are unreachable:$unreachable"
 }
 
 setting() {
     sed -n "s/^ETCD_$1=//p" $FILES/member.env
 }
 
-# well SECONDS: waits until this member has what the others have decided.
+# well SECONDS: wait until this member has caught up.
 well() {
-    patiently "$1" ctl_own get /blixard-health >/dev/null
+    retry "$1" ctl_own get /blixard-health >/dev/null
 }
 
-# Starts it anew where its settings are newer than its process, and says so. With fewer than three members
-# there is no way but a short pause.
+# Restart the member if its settings are newer than its process, and print a line if so. With fewer
+# than three members, a short outage is unavoidable.
 refresh() {
     if [ -z "$(find $FILES/member.env /etc/systemd/system/etcd.service.d/blixard.conf -newer /run/blixard-etcd)" ]; then
         return
@@ -255,7 +258,7 @@ refresh() {
     if [ "$(list | grep -c ', false$')" -ge 3 ]; then spare 1 120; fi
     systemctl restart etcd.service
     well 120
-    echo "started anew"
+    echo "restarted"
 }
 
 # --- Backups
@@ -266,7 +269,7 @@ backup() {
     exec 9<$BACKUPS
     flock 9
     trap 'rm -f $BACKUPS/unfinished*' EXIT
-    # A member that is cut off would save an old state, and push good backups out.
+    # A partitioned member would save stale state and displace good backups.
     well 300
     ctl_own snapshot save $BACKUPS/unfinished >/dev/null
     file=$BACKUPS/etcd-$(date -u +%Y%m%dT%H%M%SZ).db
@@ -276,19 +279,19 @@ backup() {
     echo "$file"
 }
 
-# unpack FILE: beside the data in use. It checks the file's hash.
+# unpack FILE: verify a backup's hash and unpack it next to the live data.
 unpack() {
     [ -f "$1" ] || fail "there is no file $1 on $(uname -n); its backups are in $BACKUPS"
-    [ -f $FILES/member.env ] || fail "$(uname -n) is no member of etcd: copy the file to one"
+    [ -f $FILES/member.env ] || fail "$(uname -n) is not a member of etcd: copy the file to a member"
     rm -rf $DATA.restored
     peer=$(setting INITIAL_ADVERTISE_PEER_URLS)
-    said=$(ETCDCTL_API=3 "$(command -v etcdutl || echo etcdctl)" snapshot restore "$1" --data-dir $DATA.restored \
+    output=$(ETCDCTL_API=3 "$(command -v etcdutl || echo etcdctl)" snapshot restore "$1" --data-dir $DATA.restored \
         --name "$(setting NAME)" --initial-cluster "$(setting NAME)=$peer" --initial-advertise-peer-urls "$peer" \
         --initial-cluster-token "$(openssl rand -hex 8)" 2>&1) || {
         rm -rf $DATA.restored
-        why=$(echo "$said" | grep -m 1 -i '^error\|^panic' || echo "$said" | tail -n 1)
+        why=$(echo "$output" | grep -m 1 -i '^error\|^panic' || echo "$output" | tail -n 1)
         case $why in *sha256*) why="its checksum is wrong" ;; esac
-        fail "$1 is no whole backup of etcd: $why"
+        fail "$1 is not a valid etcd backup: $why"
     }
     chown -R etcd: $DATA.restored
 }
@@ -306,7 +309,7 @@ ctl | backup | survey | authority | request | sign | admit | begin | promote | e
     shift
     "$command" "$@"
     ;;
-members) patiently 120 list_if_well ;;
+members) retry 120 list_if_healthy ;;
 take-key) put $FILES/ca.key 600 ;;
 *)
     sed -n '2,/^set/{/^set/d;s/^# \{0,1\}//;p;}' "$0" >&2

@@ -1,4 +1,4 @@
 ---
 galaxy_info:
   standalone: false
-  description: Sets up Debian's etcd for the log of a Blixard cluster
+  description: Sets up Debian's etcd as the consensus engine of a Blixard cluster

@@ -6,7 +6,7 @@
           or [hostvars[blixard_etcd_founder].blixard_etcd_client_url]) | join(',') }}
   any_errors_fatal: true
   block:
-    - name: Have etcd expect it, without a vote
+    - name: Add the member as a learner
       ansible.builtin.command:
         argv: ["{{ blixard_etcd_tool }}", admit, "{{ blixard_etcd_name }}", "{{ blixard_etcd_url }}:2380"]
       register: blixard_etcd_admitted
@@ -17,7 +17,7 @@
         argv: ["{{ blixard_etcd_tool }}", begin, existing, "{{ blixard_etcd_admitted.stdout }}"]
       changed_when: true
 
-    - name: Give it a vote once it has caught up
+    - name: Promote the member once it has caught up
       ansible.builtin.command:
         argv: ["{{ blixard_etcd_tool }}", promote, "{{ blixard_etcd_url }}:2380"]
       changed_when: true

@@ -1,6 +1,6 @@
 ---
-# Both are hidden, and with pipelining the key is in no file on its way.
-- name: Read the authority's key
+# no_log keeps the key out of the output, and pipelining keeps it out of temporary files.
+- name: Read the CA key
   ansible.builtin.slurp:
     src: "{{ blixard_etcd_files }}/ca.key"
   vars:
@@ -10,7 +10,7 @@
   register: blixard_etcd_key
   no_log: true
 
-- name: Keep it
+- name: Store the CA key
   ansible.builtin.command:
     argv: ["{{ blixard_etcd_tool }}", take-key]
     stdin: "{{ blixard_etcd_key.content | b64decode | trim }}"
@@ -19,7 +19,7 @@
   changed_when: true
   no_log: true
 
-- name: Forget it
+- name: Clear the CA key from the host's variables
   ansible.builtin.set_fact:
     blixard_etcd_key: {}
   run_once: true

@@ -1,14 +1,14 @@
 ---
-- name: Say that a certificate is due
+- name: Report that a certificate would be issued
   ansible.builtin.debug:
     msg: would get a {{ blixard_etcd_kind }} certificate
   changed_when: true
   when: ansible_check_mode
 
-- name: Have the authority sign the host's key
+- name: Issue the certificate
   when: not ansible_check_mode
   block:
-    - name: Ask for a certificate
+    - name: Create a certificate signing request
       ansible.builtin.command:
         argv: "{{ [blixard_etcd_tool, 'request', blixard_etcd_kind] + subject[blixard_etcd_kind] }}"
       vars:
@@ -16,7 +16,7 @@
       register: blixard_etcd_request
       changed_when: true
 
-    - name: Sign it
+    - name: Sign the request
       ansible.builtin.command:
         argv: ["{{ blixard_etcd_tool }}", sign, "{{ blixard_etcd_kind }}", "{{ blixard_etcd_own.address }}"]
         stdin: "{{ blixard_etcd_request.stdout }}"
@@ -24,14 +24,14 @@
       register: blixard_etcd_signed
       changed_when: true
 
-    - name: Read the authority's certificate
+    - name: Read the CA certificate
       ansible.builtin.slurp:
         src: "{{ blixard_etcd_files }}/ca.pem"
       delegate_to: "{{ blixard_etcd_keeper.host }}"
       run_once: true
       register: blixard_etcd_authority
 
-    - name: Keep both
+    - name: Store the certificates
       ansible.builtin.copy:
         content: "{{ item.text }}"
         dest: "{{ blixard_etcd_files }}/{{ item.name }}.pem"

@@ -6,20 +6,20 @@
     update_cache: true
     cache_valid_time: 3600
 
-- name: Make the directories
+- name: Create the directories
   ansible.builtin.file:
     path: "{{ item }}"
     state: directory
     mode: "0755"
   loop: ["{{ blixard_etcd_files }}", /etc/ansible/facts.d]
 
-- name: Copy the command blixard-etcd
+- name: Install the blixard-etcd command
   ansible.builtin.copy:
     src: blixard-etcd.sh
     dest: "{{ blixard_etcd_tool }}"
     mode: "0755"
 
-- name: Make a certificate authority for etcd
+- name: Create a certificate authority for etcd
   ansible.builtin.command:
     argv: ["{{ blixard_etcd_tool }}", authority]
   changed_when: true

@@ -1,11 +1,11 @@
 ---
-# The token is hidden, and in no file but one in memory, for as long as the start takes.
+# The token is kept out of the output. Its only file is in memory, and is deleted after the start.
 - name: Start the daemon with a token
   vars:
     ansible_pipelining: true
     directory: /run/systemd/system/blixardd.service.d
   block:
-    - name: Create a token that lets it in
+    - name: Create an enrolment token
       ansible.builtin.command:
         argv: "{{ ['blixard', 'cluster', 'token', 'create', '--quiet', '--ttl', '15m'] + role }}"
       vars:
@@ -16,19 +16,19 @@
       failed_when: false
       no_log: true
 
-    - name: Say why there is none
+    - name: Fail if no token was created
       ansible.builtin.fail:
         msg: "{{ inventory_hostname }} did not join: {{ blixard_etcd_token.stderr }}"
       when: blixard_etcd_token.rc != 0
 
-    - name: Hand it to the daemon
+    - name: Pass the token to the daemon
       ansible.builtin.command:
         argv: [sh, -c, 'mkdir -p "$0" && umask 077 && cat >"$0/join.token"', "{{ directory }}"]
         stdin: "{{ blixard_etcd_token.stdout }}"
       changed_when: true
       no_log: true
 
-    - name: Tell it whom to ask
+    - name: Configure the addresses to join
       ansible.builtin.copy:
         content: |
           [Service]
@@ -41,17 +41,17 @@
           {{ (blixard_etcd_cluster.stdout | from_json).members | map(attribute='address')
              | map('regex_replace', '[0-9]+$', blixard_api_port | string) }}
 
-    - name: Start it
+    - name: Start the daemon
       ansible.builtin.systemd_service:
         name: blixardd.service
         state: restarted
         daemon_reload: true
 
-    - name: Wait until it is a member
+    - name: Wait until the node has joined
       ansible.builtin.wait_for:
         path: "{{ blixard_etcd_node_data }}/pki"
         timeout: 180
-        msg: "{{ inventory_hostname }} did not join: see journalctl -u blixardd there"
+        msg: "{{ inventory_hostname }} did not join: see journalctl -u blixardd on that host"
   always:
     - name: Remove the token
       ansible.builtin.file:

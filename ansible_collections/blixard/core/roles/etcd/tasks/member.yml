@@ -1,11 +1,11 @@
 ---
-- name: Make the directory for settings of the unit
+- name: Create the drop-in directory of the etcd unit
   ansible.builtin.file:
     path: /etc/systemd/system/etcd.service.d
     state: directory
     mode: "0755"
 
-# Before the package, which would start an etcd without TLS.
+# This must precede the package installation, which would otherwise start etcd without TLS.
 - name: Write the units
   ansible.builtin.template:
     src: "{{ item | basename }}.j2"
@@ -22,13 +22,13 @@
     name: etcd-server
     install_recommends: false
 
-- name: Get a member's certificate
+- name: Get a member certificate
   ansible.builtin.include_tasks: certificate.yml
   vars:
     blixard_etcd_kind: member
   when: not blixard_etcd_own.member_fresh
 
-- name: Get the authority's key, so that it outlives any one member
+- name: Copy the CA key, so that it survives the loss of any member
   ansible.builtin.include_tasks: authority_key.yml
   when: not blixard_etcd_own.signs and inventory_hostname != blixard_etcd_keeper.host and not ansible_check_mode
 
@@ -39,7 +39,7 @@
     mode: "0644"
 
 # In check mode a new member has no such unit yet.
-- name: Start the timer for backups
+- name: Start the backup timer
   ansible.builtin.systemd_service:
     name: blixard-etcd-backup.timer
     enabled: true

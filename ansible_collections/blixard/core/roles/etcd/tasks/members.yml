@@ -1,5 +1,5 @@
 ---
-# None is ready before a majority runs, so none is waited for here.
+# Do not wait, because no member becomes ready until a quorum is running.
 - name: Start members that are stopped
   ansible.builtin.systemd_service:
     name: etcd.service
@@ -7,7 +7,7 @@
     no_block: true
   when: blixard_etcd_own.has_data
 
-- name: Ask etcd for its members
+- name: List the etcd members
   ansible.builtin.command:
     argv: ["{{ blixard_etcd_tool }}", members]
   environment:
@@ -18,7 +18,7 @@
   changed_when: false
   check_mode: false
 
-- name: Give a vote to a member that an interrupted run has left without
+- name: Promote a learner that an interrupted run left behind
   ansible.builtin.command:
     argv: ["{{ blixard_etcd_tool }}", promote, "{{ blixard_etcd_url }}:2380"]
   environment:

@@ -1,14 +1,14 @@
 ---
-- name: Look what the hosts have of etcd
+- name: Collect the etcd status of the hosts
   ansible.builtin.include_tasks: survey.yml
 
-- name: End before a host is touched
+- name: Fail if a preflight check failed
   ansible.builtin.fail:
     msg: "Cannot restore etcd: {{ blixard_etcd_restore_objections | join('; ') }}"
   run_once: true
   when: blixard_etcd_restore_objections | length > 0
 
-- name: Put etcd back
+- name: Restore etcd
   any_errors_fatal: true
   when: not ansible_check_mode
   block:
@@ -30,13 +30,13 @@
       changed_when: true
       when: blixard_etcd_own.url | length > 0
 
-    - name: Begin a new etcd of the backup
+    - name: Create a new etcd cluster from the backup
       ansible.builtin.command:
         argv: ["{{ blixard_etcd_tool }}", restore]
       changed_when: true
       when: inventory_hostname == blixard_etcd_restore_host
 
-    - name: Have the other members join it
+    - name: Add the other members
       ansible.builtin.include_tasks: main.yml
 
     - name: Start the daemons
@@ -45,7 +45,7 @@
         state: started
       when: blixard_etcd_own.is_node
 
-    - name: Wait until they serve
+    - name: Wait until the daemons are ready
       blixard.core.blixard_node_info:
         name: "{{ blixard_etcd_name }}"
         wait: true

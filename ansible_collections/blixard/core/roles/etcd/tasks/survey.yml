@@ -1,5 +1,5 @@
 ---
-- name: Look at the host
+- name: Inspect the host
   ansible.builtin.script:
     cmd: >-
       blixard-etcd.sh survey {{ inventory_hostname | quote }} {{ blixard_etcd_node_data | quote }}
@@ -8,7 +8,7 @@
   changed_when: false
   check_mode: false
 
-- name: Look at hosts that this run leaves out
+- name: Query the hosts that are not part of this run
   ansible.builtin.script:
     cmd: blixard-etcd.sh survey {{ item | quote }} {{ blixard_etcd_node_data | quote }}
   loop: "{{ blixard_etcd_left_out }}"
@@ -19,7 +19,7 @@
   ignore_unreachable: true
   check_mode: false
 
-- name: Note what they have
+- name: Record the status of the hosts
   ansible.builtin.set_fact:
     blixard_etcd_views: >-
       {{ (ansible_play_hosts | map('extract', hostvars, 'blixard_etcd_seen') + blixard_etcd_others.results)

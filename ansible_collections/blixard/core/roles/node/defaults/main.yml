@@ -1,5 +1,5 @@
 ---
-# What each is for: ansible-doc -t role blixard.core.node
+# Documentation of these variables: ansible-doc -t role blixard.core.node
 blixard_wheelhouse: ""
 blixard_index_url: ""
 blixard_settings: {}

@@ -1,66 +1,72 @@
 ---
 argument_specs:
   main:
-    short_description: Install blixardd on a host, with what it needs
+    short_description: Install blixardd and its dependencies on a host
     version_added: 0.4.0
     author: Blixard contributors (!UNKNOWN)
     description:
-      - Installs libvirt and QEMU from the distribution, and the daemon from a wheel into a virtual
-        environment of its own, C(/opt/blixard/VERSION). C(/opt/blixard/current) is the one in use.
-      - A host that is up to date stays as it is. Another wheel or other settings start the daemon
-        anew, one host after another; guests run on.
+      - Installs libvirt and QEMU from the distribution, and installs the daemon from a wheel into a
+        dedicated virtual environment, C(/opt/blixard/VERSION). C(/opt/blixard/current) links to the
+        active version.
+      - A host that is up to date is not changed. If the wheel or the settings change, the daemons
+        restart one host at a time. Guests keep running.
     options:
       blixard_wheel:
         description:
-          - Path of Blixard's wheel on the controller, as C(pip wheel --no-deps .) makes it.
-          - A relative path is looked for beside the playbook, then in the current directory.
+          - Path of Blixard's wheel on the controller, as built by C(pip wheel --no-deps .).
+          - A relative path is searched next to the playbook, then in the current directory.
         type: path
         required: true
       blixard_wheelhouse:
         description:
-          - Path on the controller of a tar archive with the wheels that Blixard depends on, for hosts
-            that reach no package index.
-          - Without it pip takes them from the host's index.
+          - Path of a tar archive on the controller that contains the wheels of Blixard's
+            dependencies. Use this for hosts that cannot reach a package index.
+          - By default, pip downloads the dependencies from the host's package index.
         type: str
         default: ""
       blixard_index_url:
-        description: The package index to take them from, where the host's own settings name none.
+        description: >-
+          URL of the package index for the dependencies, if the host's pip configuration does not
+          set one.
         type: str
         default: ""
       blixard_settings:
         description:
-          - What C(/etc/blixard/blixard.toml) is to say, one dictionary for each of its tables.
-          - The daemon checks it before it takes the place of the old file.
+          - Content of C(/etc/blixard/blixard.toml), with one dictionary per TOML table.
+          - The daemon validates the new file before it replaces the old file.
         type: dict
         default: {}
       blixard_consensus:
         description:
-          - Who keeps the cluster's log, the same for all hosts and for the cluster's whole life.
-          - V(raft) is the daemon's own engine. V(etcd) sets up Debian's etcd by the role C(blixard.core.etcd), and
-            opens the ports 2379 and 2380 too.
-          - For an etcd that is there already, leave this alone and name it in O(blixard_settings).
+          - The consensus engine that stores the cluster's log. It must be the same on all hosts and
+            cannot be changed later.
+          - V(raft) is the daemon's built-in engine. V(etcd) sets up Debian's etcd with the role
+            C(blixard.core.etcd), and also opens ports 2379 and 2380.
+          - To use an existing etcd, keep the default and configure that etcd in
+            O(blixard_settings).
         type: str
         choices: [raft, etcd]
         default: raft
         version_added: 0.9.0
       blixard_firewall:
         description:
-          - In which firewall to open the ports.
-          - With V(auto) it is the one that runs, of firewalld and nftables; where none does, none is made.
+          - The firewall in which to open the ports.
+          - V(auto) uses firewalld or nftables, whichever is running. If neither is running, no
+            firewall is set up.
         type: str
         choices: [auto, firewalld, nftables, none]
         default: auto
       blixard_nftables_chain:
-        description: With nftables, the chain of C(/etc/nftables.conf) that judges what comes in.
+        description: With nftables, the chain in C(/etc/nftables.conf) that filters incoming traffic.
         type: str
         default: inet filter input
       blixard_ports:
-        description: The TCP ports that clients and other members connect to.
+        description: The TCP ports that clients and other nodes connect to.
         type: list
         elements: int
         default: [7001, 7002, 7003, 7004, 8001]
       blixard_udp_ports:
-        description: The UDP ports of QUIC, which is served where C(transport.mode) has it.
+        description: The UDP ports for QUIC, which the daemon serves if C(transport.mode) enables it.
         type: list
         elements: int
         default: [7002]

@@ -1,28 +1,29 @@
 ---
-# The unit keeps some places read-only. Stores elsewhere stay out of it: systemd would look at their
-# mounts at each start, and wait for one that hangs.
-- name: Make the directories of stores that the unit has to open
+# The systemd unit makes some directories read-only. Stores in other directories are not listed in
+# the unit, because systemd would access their mounts at every start and block on a mount that
+# hangs.
+- name: Create the backup stores in directories that the unit makes read-only
   ansible.builtin.file:
     path: "{{ item }}"
     state: directory
     mode: "0700"
   loop: "{{ blixard_closed_stores }}"
 
-- name: Make the directory for additions to the unit
+- name: Create the drop-in directory of the unit
   ansible.builtin.file:
     path: "{{ blixard_stores_unit | dirname }}"
     state: directory
     mode: "0755"
   when: blixard_closed_stores | length > 0
 
-- name: Let the daemon write to these stores
+- name: Allow the daemon to write to these stores
   ansible.builtin.template:
     src: backups.conf.j2
     dest: "{{ blixard_stores_unit }}"
     mode: "0644"
   when: blixard_closed_stores | length > 0
 
-- name: Close what is no store any more
+- name: Remove the drop-in if no store needs it
   ansible.builtin.file:
     path: "{{ blixard_stores_unit }}"
     state: absent

@@ -1,5 +1,5 @@
 ---
-- name: Open the ports, now and for good
+- name: Open the ports in the runtime and permanent configuration
   ansible.builtin.command:
     argv: "{{ ['firewall-cmd'] + item + blixard_opens }}"
   loop: [[], [--permanent]]

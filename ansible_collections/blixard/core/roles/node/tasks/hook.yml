@@ -1,16 +1,16 @@
 ---
-- name: Look whether this version has a hook for libvirt
+- name: Check whether this version has a libvirt hook
   ansible.builtin.stat:
     path: "{{ blixard_home }}/share/blixard/libvirt/hooks/qemu.d/blixard"
   register: blixard_own_hook
 
-- name: Make the directory of hooks
+- name: Create the hook directory
   ansible.builtin.file:
     path: "{{ blixard_hook | dirname }}"
     state: directory
     mode: "0755"
 
-- name: Copy it
+- name: Install the hook
   ansible.builtin.copy:
     src: "{{ blixard_own_hook.stat.path }}"
     dest: "{{ blixard_hook }}"
@@ -19,14 +19,14 @@
   register: blixard_hook_copied
   when: blixard_own_hook.stat.exists
 
-# An older version writes down no permits, and could start nothing.
-- name: Remove that of a newer version
+# An older version does not record run permits, so the hook would block all of its VMs.
+- name: Remove the hook of a newer version
   ansible.builtin.file:
     path: "{{ blixard_hook }}"
     state: absent
   when: not blixard_own_hook.stat.exists
 
-- name: Have libvirt look for its hooks anew
+- name: Reload libvirt's hooks
   ansible.builtin.command:
     argv: [systemctl, try-reload-or-restart, libvirtd.service]
   changed_when: true

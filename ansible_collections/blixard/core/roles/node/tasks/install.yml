@@ -1,7 +1,6 @@
 ---
-# The wheel is put into the directory of its version last, so an installation that was interrupted is
-# made again.
-- name: Make its directories
+# The wheel is copied to the version's directory last, so an interrupted installation is repeated.
+- name: Create the directories
   ansible.builtin.file:
     path: "{{ item }}"
     state: directory
@@ -15,11 +14,11 @@
     mode: "0644"
   register: blixard_copied
 
-- name: Look whether it is installed
+- name: Check whether the wheel is installed
   ansible.builtin.stat:
     path: "{{ blixard_home }}/installed.whl"
   register: blixard_installed
 
-- name: Install it
+- name: Install the wheel
   ansible.builtin.include_tasks: venv.yml
   when: not ansible_check_mode and blixard_installed.stat.checksum | default('') != blixard_copied.checksum

@@ -1,17 +1,18 @@
 ---
-- name: Look which engine has this host's log
+- name: Detect the host's current consensus engine
   ansible.builtin.command:
     argv: [ls, "{{ blixard_settings.node.data_dir | default('/var/lib/blixard') }}"]
   register: blixard_data
   changed_when: false
-  failed_when: false # a new host has none
+  failed_when: false # a new host has no data directory
   check_mode: false
 
-- name: Refuse to change the engine
+- name: Refuse to change the consensus engine
   ansible.builtin.fail:
     msg: >-
-      The log of {{ inventory_hostname }} is kept by {{ blixard_engines[0] }}, and does not move to
-      {{ blixard_engine }}. Put "blixard_consensus: {{ blixard_engines[0] }}" into the inventory.
+      The log of {{ inventory_hostname }} is stored by {{ blixard_engines[0] }} and cannot be
+      converted to {{ blixard_engine }}. Set "blixard_consensus: {{ blixard_engines[0] }}" in the
+      inventory.
   any_errors_fatal: true
   when: blixard_engines | length > 0 and blixard_engine not in blixard_engines
 
@@ -25,7 +26,7 @@
 - name: Install Blixard
   ansible.builtin.include_tasks: install.yml
 
-- name: Open its ports
+- name: Open the firewall ports
   ansible.builtin.include_tasks: firewall.yml
   when: blixard_installed.stat.exists or not ansible_check_mode
 
@@ -34,7 +35,7 @@
     name: blixard.core.etcd
   when: blixard_consensus == 'etcd'
 
-# In check mode a new host has nothing yet that could be looked at.
-- name: Configure and start it
+# In check mode, a new host has no installation to inspect.
+- name: Configure and start the daemon
   ansible.builtin.include_tasks: run.yml
   when: blixard_installed.stat.exists or not ansible_check_mode

@@ -1,5 +1,6 @@
 ---
-# What one chain accepts, the next may drop. So the rule has to be in the chain that judges.
+# A packet that one chain accepts can still be dropped by another chain, so the rule must be in the
+# host's filtering chain.
 - name: Write the rule
   ansible.builtin.template:
     src: ports.nft.j2
@@ -7,7 +8,7 @@
     mode: "0644"
   register: blixard_rule
 
-- name: Have the host's own rules begin with it
+- name: Insert the rule at the start of the host's rules
   ansible.builtin.blockinfile:
     path: /etc/nftables.conf
     marker: "# {mark} blixard"
@@ -16,7 +17,7 @@
       insert rule {{ blixard_nftables_chain }} jump blixard
     validate: nft --check --file %s
 
-- name: Look at the rules in force
+- name: List the active rules
   ansible.builtin.command:
     argv: "{{ ['nft', 'list', 'chain'] + blixard_nftables_chain.split() }}"
   register: blixard_rules
@@ -29,7 +30,7 @@
   changed_when: true
   when: blixard_rule is changed or 'jump blixard' not in blixard_rules.stdout
 
-- name: Put it in force
+- name: Activate the rule
   ansible.builtin.command:
     argv: "{{ ['nft', 'insert', 'rule'] + blixard_nftables_chain.split() + ['jump', 'blixard'] }}"
   changed_when: true

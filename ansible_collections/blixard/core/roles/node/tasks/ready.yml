@@ -1,6 +1,6 @@
 ---
-# To systemd it has started as well while it waits for libvirt or for other members.
-- name: Ask the daemon whether it serves
+# systemd already reports the daemon as started while it waits for libvirt or for other nodes.
+- name: Poll the daemon's readiness endpoint
   ansible.builtin.uri:
     url: http://localhost/ready
     unix_socket: "{{ blixard_socket }}"

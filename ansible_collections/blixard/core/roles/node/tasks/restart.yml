@@ -1,11 +1,11 @@
 ---
-- name: Start the daemon anew
+- name: Restart the daemon
   ansible.builtin.systemd_service:
     name: blixardd.service
     state: restarted
 
-# Else the next one might take the cluster its majority.
-- name: Wait until the cluster has it back
+# Without this wait, the next restart could cost the cluster its quorum.
+- name: Wait until the node has rejoined the cluster
   ansible.builtin.command:
     argv: [blixard, cluster, status, --output, json]
   register: blixard_back

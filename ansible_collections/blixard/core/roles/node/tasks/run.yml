@@ -1,12 +1,12 @@
 ---
-- name: Check and write the settings
+- name: Validate and write the settings
   ansible.builtin.template:
     src: blixard.toml.j2
     dest: /etc/blixard/blixard.toml
     mode: "0644"
     validate: "{{ blixard_home }}/bin/blixardd --check --config %s"
 
-- name: Copy the unit and other files of the host
+- name: Install the systemd unit and other system files
   ansible.builtin.copy:
     src: "{{ blixard_home }}/share/blixard/{{ item.key }}"
     dest: "{{ item.value }}"
@@ -16,10 +16,10 @@
   loop_control:
     label: "{{ item.value }}"
 
-- name: Let it write to its stores for backups
+- name: Configure write access to the backup stores
   ansible.builtin.include_tasks: backups.yml
 
-- name: Let libvirt ask what may start here
+- name: Set up the libvirt hook that checks run permits
   ansible.builtin.include_tasks: hook.yml
 
 - name: Configure how guests shut down with the host
@@ -40,7 +40,7 @@
   loop_control:
     label: "{{ item.key }}"
 
-- name: Found or join the cluster on etcd
+- name: Create or join the cluster on etcd
   ansible.builtin.include_role:
     name: blixard.core.etcd
     tasks_from: first_start.yml
@@ -53,13 +53,13 @@
     state: started
     daemon_reload: true
 
-- name: Wait until it serves
+- name: Wait until the daemon is ready
   ansible.builtin.include_tasks: ready.yml
   when: not ansible_check_mode
 
-# The socket is as old as the daemon's start. Thus a run that was interrupted before the restart is
-# made up for, which a handler would not do.
-- name: Look what has changed since it started
+# The daemon creates the socket when it starts. Unlike a handler, this comparison also catches a
+# restart that an interrupted run missed.
+- name: Find files that changed since the daemon started
   ansible.builtin.command:
     argv:
       - find
@@ -75,7 +75,7 @@
   changed_when: false
   check_mode: false
 
-- name: Start it anew, one host after another
+- name: Restart the daemons one host at a time
   ansible.builtin.include_tasks: restart.yml
   loop: "{{ blixard_outdated }}"
   loop_control:

@@ -1,23 +1,25 @@
 ---
-- name: Unpack the wheels that it depends on
+- name: Unpack the wheels of the dependencies
   ansible.builtin.unarchive:
     src: "{{ blixard_wheelhouse_path }}"
     dest: "{{ blixard_home }}"
   when: blixard_wheelhouse | length > 0
 
-# It sees the distribution's libvirt binding, and has all else to itself.
-- name: Make a virtual environment
+# System site packages provide the distribution's libvirt binding. All other packages are installed
+# in the environment.
+- name: Create a virtual environment
   ansible.builtin.command:
     argv: [/usr/bin/python3, -m, venv, --system-site-packages, "{{ blixard_home }}"]
     creates: "{{ blixard_home }}/bin/pip"
 
-- name: Install Blixard into it
+- name: Install Blixard into the virtual environment
   vars:
     pip: ["{{ blixard_home }}/bin/pip", --disable-pip-version-check, --no-input, --quiet, install, --force-reinstall]
     source: >-
       {{ ['--no-index', '--find-links', blixard_home ~ '/wheels'] if blixard_wheelhouse else [] }}
     wheel: "{{ blixard_home | dirname }}/{{ blixard_wheel | basename }}"
-  # It may hold a password, and command lines are seen by everybody on the host and in the output.
+  # The URL may contain a password, and command lines are visible to all users of the host and in
+  # the output.
   environment: "{{ {'PIP_INDEX_URL': blixard_index_url} if blixard_index_url else {} }}"
   block:
     - name: Install Blixard itself
@@ -25,8 +27,8 @@
         argv: "{{ pip + ['--no-deps', wheel] }}"
       changed_when: true
 
-    # Older wheels name none, and none may be known for this Python yet.
-    - name: Look which versions of other packages it was tested with
+    # Older wheels contain no constraints, and there may be none for this Python version yet.
+    - name: Find the constraints file with the tested versions
       ansible.builtin.command:
         argv:
           - "{{ blixard_home }}/bin/python"
@@ -37,29 +39,29 @@
       register: blixard_tested
       changed_when: false
 
-    - name: Install what it depends on
+    - name: Install the dependencies
       vars:
         tested: >-
           {{ [] if blixard_wheelhouse else blixard_tested.stdout_lines | map('regex_replace', '^', '--constraint=') }}
       block:
-        - name: Install these versions
+        - name: Install the tested versions
           ansible.builtin.command:
             argv: "{{ pip + source + tested + [wheel ~ '[ssh]'] }}"
           changed_when: true
       rescue:
-        # An index need not have every version for ever.
-        - name: Install the newest that fit instead
+        # The index may no longer have the tested versions.
+        - name: Install the newest compatible versions instead
           ansible.builtin.command:
             argv: "{{ pip + source + [wheel ~ '[ssh]'] }}"
           changed_when: true
 
-- name: Remove what is not needed any more
+- name: Remove the unpacked wheels
   ansible.builtin.file:
     path: "{{ blixard_home }}/wheels"
     state: absent
-  diff: false # all their names
+  diff: false # the diff would list every wheel
 
-- name: Note that it is complete
+- name: Mark the installation as complete
   ansible.builtin.copy:
     src: "{{ blixard_home | dirname }}/{{ blixard_wheel | basename }}"
     dest: "{{ blixard_home }}/installed.whl"

@@ -12,7 +12,8 @@ blixard_wheelhouse_path: >-
 
 blixard_socket: /run/blixard/api.sock
 
-# With blixard_consensus: etcd the role says where etcd is, and blixard_settings all else.
+# With blixard_consensus: etcd, the role provides the etcd connection settings. All other settings
+# come from blixard_settings.
 blixard_on_etcd:
   consensus:
     engine: etcd
@@ -26,20 +27,20 @@ blixard_all_settings: >-
 blixard_all_ports: "{{ blixard_ports + ([2379, 2380] if blixard_consensus == 'etcd' else []) }}"
 blixard_nat_bridge: "{{ blixard_settings.vm.nat_network | default('blixard-nat') }}"
 
-# The engine that is asked for, and those whose files the host has.
+# The requested consensus engine, and the engines whose data is on the host.
 blixard_engine: >-
   {{ 'etcd' if 'etcd' in [blixard_consensus, blixard_settings.consensus.engine | default('')] else 'raft' }}
 blixard_engines: "{{ blixard_data.stdout_lines | select('in', ['raft', 'etcd']) }}"
 
-# Its name in the cluster.
+# Name of the node in the cluster.
 blixard_member: "{{ (blixard_settings.node | default({})).name | default(ansible_facts.hostname) }}"
 
-# Of this play, in its order, those whose daemon is older than what it was started from.
+# The hosts, in play order, whose installation or settings changed after the daemon started.
 blixard_outdated: >-
   {{ ansible_play_hosts | zip(ansible_play_hosts | map('extract', hostvars, ['blixard_newer', 'stdout']))
      | selectattr('1') | map('first') }}
 
-# From the wheel's packaging files, and where they go.
+# Packaging files from the wheel, and their destinations.
 blixard_host_files:
   systemd/blixardd.service: /etc/systemd/system/blixardd.service
   sysusers.d/blixard.conf: /usr/lib/sysusers.d/blixard.conf
@@ -59,7 +60,7 @@ blixard_firewall_used: >-
      else ['firewalld', 'nftables'] | zip(blixard_firewalls.stdout_lines | select)
           | selectattr('1', 'eq', 'active') | map('first') | first | default('none') }}
 
-# The stores for backups that lie where the daemon's unit lets it write nothing.
+# The backup stores in directories that the daemon's unit makes read-only.
 blixard_closed_stores: >-
   {{ ((blixard_settings.backup | default({})).stores | default({})).values()
      | select('match', '/(boot|etc|home|opt|root|usr|var/backups|var/spool)/') | list }}

@@ -1,5 +1,5 @@
 ---
-# What each is for: ansible-doc -t role blixard.core.rolling_migration
+# Documentation of these variables: ansible-doc -t role blixard.core.rolling_migration
 blixard_at_once: 1
 blixard_without_majority: false
 blixard_upgrade: running

@@ -1,14 +1,14 @@
 #!/bin/sh
-# Says why this host needs a reboot, a line for each reason; nothing where it needs none.
-#   why_reboot.sh HOURS    it may be up for so long; 0: for ever
+# Prints one line for each reason why this host needs a reboot, or nothing if there is none.
+#   why_reboot.sh HOURS    maximum uptime; 0 means no limit
 export LC_ALL=C
 
 if [ -e /run/reboot-required ]; then
     packages=$(sort -u /run/reboot-required.pkgs 2>/dev/null | tr '\n' ' ')
-    echo "a reboot was asked for${packages:+ by ${packages% }}"
+    echo "a reboot was requested${packages:+ by ${packages% }}"
 fi
 
-# Kernels of another flavour are not what it would boot.
+# Ignore kernels of another flavour, because the host would not boot them.
 running=$(uname -r)
 flavour=$(echo "$running" | sed 's/^[0-9.+~-]*//')
 newest=$(
@@ -20,14 +20,14 @@ newest=$(
     done | sort -V | tail -n 1
 )
 if [ -n "$newest" ] && [ "$(printf '%s\n' "$running" "$newest" | sort -V | tail -n 1)" != "$running" ]; then
-    echo "kernel $newest is installed, $running runs"
+    echo "kernel $newest is installed, but $running is running"
 elif command -v needrestart >/dev/null; then
     case $(needrestart -b -k 2>/dev/null | sed -n 's/^NEEDRESTART-KSTA: *//p') in
-    2 | 3) echo "needrestart says that another kernel is installed than the one that runs" ;;
+    2 | 3) echo "needrestart reports that the installed kernel differs from the running kernel" ;;
     esac
 fi
 
 if [ "$1" != 0 ]; then
-    # Not /proc/uptime: in a container that is the other host's.
-    ps -o etimes= -p 1 | awk -v most="$1" '$1 > most * 3600 {printf "it is up for %d hours\n", $1 / 3600}'
+    # Do not use /proc/uptime: in a container, it shows the uptime of the container's host.
+    ps -o etimes= -p 1 | awk -v most="$1" '$1 > most * 3600 {printf "the uptime is %d hours\n", $1 / 3600}'
 fi

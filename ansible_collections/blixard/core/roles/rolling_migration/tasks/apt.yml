@@ -1,6 +1,6 @@
 ---
-# An upgrade that was killed is finished first: apt refuses another one until then.
-- name: Finish what was begun
+# apt refuses to upgrade until an interrupted upgrade has been completed.
+- name: Complete an interrupted upgrade
   ansible.builtin.command:
     argv: [dpkg, --configure, --pending]
   environment:

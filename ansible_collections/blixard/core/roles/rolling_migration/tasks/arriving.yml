@@ -1,4 +1,4 @@
 ---
-- name: Look which VMs the cluster has elsewhere
+- name: List the VMs of all nodes
   blixard.core.blixard_vm_info:
   register: blixard_elsewhere

@@ -1,17 +1,18 @@
 ---
-# Here and not at the play's begin, where a host that is booting would be left out.
-- name: Learn the host's name
+# Gather facts here, because at the start of the play a host that is booting would be dropped as
+# unreachable.
+- name: Get the host's name
   ansible.builtin.setup:
     gather_subset: [min]
   ignore_unreachable: true
 
-- name: Ask the hosts' daemons
+- name: Query the hosts' daemons
   ansible.builtin.include_tasks: daemons.yml
 
-- name: Wait for a host that an earlier run reboots
+- name: Wait for a host that an earlier run rebooted
   ansible.builtin.include_tasks: booting.yml
   when: blixard_own.nodes is not defined and blixard_member in blixard_expected
 
-- name: Ask once more, since a host has come back
+- name: Query the daemons again after a host has come back
   ansible.builtin.include_tasks: daemons.yml
   when: ansible_play_hosts | map('extract', hostvars) | selectattr('blixard_booted', 'defined') | length > 0

@@ -1,13 +1,13 @@
 ---
-- name: Run the operator's tasks before it takes VMs
+- name: Run the custom tasks before the host accepts VMs
   ansible.builtin.include_tasks:
     file: "{{ blixard_after_tasks | realpath }}"
     apply:
       timeout: "{{ blixard_task_timeout }}"
   when: blixard_after_tasks | length > 0
 
-# VMs that cannot come home run where they are: that is no reason to end the run.
-- name: Have it take VMs, and bring its own home
+# A VM that cannot migrate back keeps running on its current node, so this does not stop the run.
+- name: Activate the node and migrate its VMs back
   blixard.core.blixard_node:
     name: "{{ blixard_member }}"
     state: active

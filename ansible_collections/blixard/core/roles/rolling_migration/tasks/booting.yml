@@ -1,11 +1,11 @@
 ---
-- name: Wait until it has booted
+- name: Wait until the host has booted
   ansible.builtin.wait_for_connection:
     timeout: "{{ blixard_reboot_timeout }}"
   register: blixard_booted
-  failed_when: false # what speaks against a run is said of all hosts at once
+  failed_when: false # the preflight checks report the problems of all hosts together
 
-- name: Wait until it has what the cluster decided meanwhile
+- name: Wait until the node has caught up with the cluster
   blixard.core.blixard_node_info:
     name: "{{ blixard_member }}"
     wait: true

@@ -1,13 +1,13 @@
 ---
-- name: Ask its daemon how the host is
+- name: Get the node's status from its daemon
   blixard.core.blixard_node_info:
     name: "{{ blixard_member }}"
   register: blixard_own
   failed_when: false
   ignore_unreachable: true
 
-# Not each host for all: that would be much for a cluster of a thousand.
-- name: Ask one of them how the cluster is
+# Query only one host, because querying every host about all nodes does not scale to large clusters.
+- name: Get the status of all nodes
   blixard.core.blixard_node_info:
   delegate_to: "{{ blixard_answering | first | default(inventory_hostname) }}"
   run_once: true

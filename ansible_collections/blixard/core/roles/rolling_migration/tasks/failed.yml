@@ -1,11 +1,11 @@
 ---
-- name: Note why it failed
+- name: Record the failure
   ansible.builtin.set_fact:
-    blixard_failure: "{{ ansible_failed_task.name }}: {{ said | select | join(': ') }}"
+    blixard_failure: "{{ ansible_failed_task.name }}: {{ details | select | join(': ') }}"
   vars:
-    said: "{{ [ansible_failed_result.msg | default(''), ansible_failed_result.stderr | default('')] }}"
+    details: "{{ [ansible_failed_result.msg | default(''), ansible_failed_result.stderr | default('')] }}"
 
-- name: Have it take VMs again, since nothing was done to it
+- name: Activate the node again, because its maintenance has not started
   blixard.core.blixard_node:
     name: "{{ blixard_member }}"
     state: active

@@ -1,11 +1,11 @@
 ---
-- name: Wait until the host has what the cluster decided meanwhile
+- name: Wait until the node has caught up with the cluster
   blixard.core.blixard_node_info:
     name: "{{ blixard_member }}"
     wait: true
     wait_timeout: "{{ blixard_health_timeout }}"
 
-- name: Wait until its hypervisor answers
+- name: Wait until the hypervisor responds
   ansible.builtin.command:
     argv: "{{ blixard_guests_command }}"
   register: blixard_answer
@@ -14,7 +14,7 @@
   retries: "{{ (blixard_health_timeout / 2) | int }}"
   delay: 2
 
-- name: Wait until its member of etcd has caught up
+- name: Wait until the etcd member has caught up
   ansible.builtin.command:
     argv: [/usr/local/sbin/blixard-etcd, well, "{{ blixard_health_timeout }}"]
   changed_when: false

@@ -1,9 +1,9 @@
 ---
-- name: Look what it runs, and what it needs
+- name: Check the host's guests, upgrades and reboot status
   ansible.builtin.include_tasks: needs.yml
   when: blixard_own.nodes is defined
 
-- name: Note what this host is to go through
+- name: Record the work that this host needs
   ansible.builtin.set_fact:
     blixard_failure: ""
     blixard_done: false
@@ -22,11 +22,11 @@
       plan: "{{ blixard_plan.operation | default(none) }}"
       homes: >-
         {{ blixard_vms.vms | default([]) | selectattr('home', 'eq', blixard_member) | map(attribute='spec.name') }}
-    # Once it is lost, it can say nothing itself.
+    # Prepare this report in advance, because an unreachable host cannot run tasks.
     blixard_loss:
       host: "{{ inventory_hostname }}"
       node: "{{ blixard_member }}"
       result: lost
       message: >-
-        it did not answer any more. Bring it back, and start the run again, which goes on there. Or have it take
-        VMs by: blixard node uncordon {{ blixard_member }}
+        the host became unreachable. Bring it back and run the playbook again to resume, or return the node to
+        service with: blixard node uncordon {{ blixard_member }}

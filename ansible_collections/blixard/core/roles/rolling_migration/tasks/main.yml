@@ -1,25 +1,25 @@
 ---
-- name: Ask the hosts
+- name: Query the hosts
   ansible.builtin.include_tasks: ask.yml
 
-- name: Look at them
+- name: Inspect the hosts
   ansible.builtin.include_tasks: look.yml
 
-- name: Check the whole run before the first host is touched
+- name: Run the preflight checks before any host is changed
   ansible.builtin.include_tasks: preflight.yml
 
-# Each host goes through the whole list, so that all have its order.
-- name: Take the hosts in turn
+# Every host iterates over all batches, so that all hosts follow the same order.
+- name: Upgrade and reboot the hosts in sequence
   ansible.builtin.include_tasks: turn.yml
   loop: "{{ [] if ansible_check_mode else blixard_turns }}"
   loop_control:
     loop_var: blixard_turn
     label: "{{ blixard_turn | join(', ') }}"
 
-- name: Say what would be done
+- name: Show the plan
   ansible.builtin.include_tasks: forecast.yml
   when: ansible_check_mode
 
-- name: Say what was done
+- name: Show the result
   ansible.builtin.include_tasks: report.yml
   when: not ansible_check_mode

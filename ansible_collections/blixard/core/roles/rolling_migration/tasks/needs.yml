@@ -1,5 +1,5 @@
 ---
-- name: Look which guests are on
+- name: List the running guests
   ansible.builtin.command:
     argv: "{{ blixard_guests_command }}"
   register: blixard_guests
@@ -7,30 +7,30 @@
   failed_when: false
   check_mode: false
 
-- name: Look which VMs the cluster has here
+- name: List the VMs of this node
   blixard.core.blixard_vm_info:
     node: "{{ blixard_member }}"
   register: blixard_vms
 
-# A VM that is on its way to this host is one of another node as yet.
-- name: Look whether the cluster knows the others
+# A VM that is migrating to this host is still recorded on its source node.
+- name: Check whether the unknown guests are VMs of other nodes
   ansible.builtin.include_tasks: arriving.yml
   when: blixard_foreign | length > 0
 
-- name: Look whether the run is steered from here
+- name: Check whether Ansible runs on this host
   ansible.builtin.command:
     argv: [cat, /proc/sys/kernel/random/boot_id]
   register: blixard_boot
   changed_when: false
   check_mode: false
 
-- name: Look which packages would be upgraded
+- name: Check for package upgrades
   ansible.builtin.include_tasks: packages.yml
   when: blixard_upgrade != 'never' and blixard_upgrade_tasks | length == 0
 
-- name: Look whether it needs a reboot
+- name: Check whether the host needs a reboot
   ansible.builtin.include_tasks: why.yml
 
-- name: Plan how it would be emptied
+- name: Plan the drain
   ansible.builtin.include_tasks: plan.yml
   when: blixard_record | length > 0 and (blixard_why | length > 0 or blixard_to_upgrade)

@@ -1,5 +1,5 @@
 ---
-- name: Read the lists of packages
+- name: Update the package lists
   ansible.builtin.apt:
     update_cache: true
     cache_valid_time: 3600
@@ -7,7 +7,7 @@
   changed_when: false
   failed_when: false
 
-- name: Look what an upgrade would bring
+- name: Simulate the upgrade
   ansible.builtin.command:
     argv: [apt-get, --simulate, --quiet, --with-new-pkgs, upgrade]
   environment:

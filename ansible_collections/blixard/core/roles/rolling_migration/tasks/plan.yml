@@ -1,5 +1,5 @@
 ---
-- name: Plan how it would be emptied
+- name: Plan the drain
   blixard.core.blixard_node:
     name: "{{ blixard_member }}"
     state: drained

@@ -1,16 +1,16 @@
 ---
-- name: Note what speaks against the run
+- name: Record the failed preflight checks
   ansible.builtin.set_fact:
     blixard_against: >-
-      {{ blixard_checks | selectattr('bad') | map(attribute='says')
+      {{ blixard_checks | selectattr('failed') | map(attribute='message')
          | map('regex_replace', '^', inventory_hostname ~ ': ') }}
 
-- name: End before a host is touched
+- name: Fail if a preflight check failed
   ansible.builtin.include_tasks: refused.yml
   when: blixard_objections | length > 0
 
-# A fact, since the hosts may see another leader later.
-- name: Put the hosts in order
+# This is stored as a fact because the leader can change during the run.
+- name: Divide the hosts into batches
   ansible.builtin.set_fact:
     blixard_turns: >-
       {{ blixard_works | blixard.core.rolling_turns(blixard_cluster, at_once=blixard_at_once,

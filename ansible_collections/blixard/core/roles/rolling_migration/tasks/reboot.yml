@@ -1,15 +1,15 @@
 ---
-- name: Look which guests are still on
+- name: List the guests that are still running
   ansible.builtin.command:
     argv: "{{ blixard_guests_command }}"
   register: blixard_guests
   changed_when: false
 
-- name: Keep a host on that has guests
+- name: Refuse to reboot a host that has running guests
   ansible.builtin.include_tasks: still_on.yml
   when: blixard_still_on | length > 0
 
-- name: Have the host reboot once the run has ended
+- name: Schedule the reboot for after the run
   ansible.builtin.include_tasks: reboot_later.yml
   when: blixard_steers
 

@@ -5,5 +5,5 @@
     boot_time_command: "{{ blixard_boot_time_command }}"
     test_command: "{{ blixard_reboot_test_command }}"
     reboot_timeout: "{{ blixard_reboot_timeout }}"
-    msg: Blixard has emptied this host for a reboot
+    msg: Blixard has drained this host for a reboot
   register: blixard_rebooted

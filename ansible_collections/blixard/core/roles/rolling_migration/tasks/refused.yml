@@ -1,8 +1,8 @@
 ---
-- name: Say why nothing is done
+- name: Report the failed preflight checks
   ansible.builtin.fail:
     msg: |-
-      No host was touched. What is in the way:
+      No host was changed. These preflight checks failed:
       {% for objection in blixard_objections %}
       {{ objection }}
       {% endfor %}

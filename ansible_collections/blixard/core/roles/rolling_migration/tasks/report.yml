@@ -1,24 +1,24 @@
 ---
-- name: Note what became of the host
+- name: Record the host's result
   ansible.builtin.set_fact:
     blixard_outcome: "{{ blixard_became }}"
 
-- name: Say what was done
+- name: Show the result
   ansible.builtin.debug:
     msg: "{{ blixard_outcomes | blixard.core.rolling_table }}"
   run_once: true
 
-- name: Hand the report to the job
+- name: Save the report as an artifact
   ansible.builtin.set_stats:
     data:
       blixard_rolling: "{{ blixard_outcomes }}"
     per_host: false
   run_once: true
 
-- name: Write it to a file of the controller
+- name: Write the report to a file on the controller
   ansible.builtin.include_tasks: report_file.yml
   when: blixard_report | length > 0
 
-- name: Fail where a host has failed
+- name: Fail if the host has failed
   ansible.builtin.include_tasks: failure.yml
   when: blixard_failure | length > 0

@@ -1,12 +1,12 @@
 ---
-- name: Run the operator's tasks before the host is emptied
+- name: Run the custom tasks before the drain
   ansible.builtin.include_tasks:
     file: "{{ blixard_before_tasks | realpath }}"
     apply:
       timeout: "{{ blixard_task_timeout }}"
   when: blixard_before_tasks | length > 0
 
-- name: Move its guests away
+- name: Drain the node
   blixard.core.blixard_node:
     name: "{{ blixard_member }}"
     state: drained
@@ -17,22 +17,22 @@
     wait_timeout: "{{ blixard_drain_timeout + 60 }}"
   register: blixard_drained
 
-# From here on a host that fails is not given back by itself.
-- name: Note that it is empty
+# From this point on, a host that fails is not returned to service automatically.
+- name: Mark the host as drained
   ansible.builtin.set_fact:
     blixard_serviced: true
 
-- name: Upgrade packages while it is empty
+- name: Upgrade packages while the host is drained
   ansible.builtin.include_tasks: upgrade_drained.yml
   when: blixard_upgrade == 'drained' and blixard_to_upgrade
 
-- name: Run the operator's tasks while it is empty
+- name: Run the custom tasks while the host is drained
   ansible.builtin.include_tasks:
     file: "{{ blixard_drained_tasks | realpath }}"
     apply:
       timeout: "{{ blixard_task_timeout }}"
   when: blixard_drained_tasks | length > 0
 
-- name: Reboot it
+- name: Reboot the host if necessary
   ansible.builtin.include_tasks: reboot.yml
   when: blixard_why | length > 0

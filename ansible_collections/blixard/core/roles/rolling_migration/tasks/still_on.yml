@@ -1,4 +1,4 @@
 ---
-- name: Keep it on
+- name: Cancel the reboot
   ansible.builtin.fail:
-    msg: "it is not rebooted, since guests run there: {{ blixard_still_on | join(', ') }}"
+    msg: "the host was not rebooted, because guests are still running on it: {{ blixard_still_on | join(', ') }}"

@@ -1,5 +1,5 @@
 ---
-- name: Go on where every host before is well
+- name: Process the batch unless an earlier host has failed
   ansible.builtin.include_tasks: host.yml
   when:
     - inventory_hostname in blixard_turn

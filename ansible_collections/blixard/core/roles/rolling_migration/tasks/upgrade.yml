@@ -1,5 +1,5 @@
 ---
-- name: Upgrade by the operator's own tasks
+- name: Upgrade with the custom tasks
   ansible.builtin.include_tasks:
     file: "{{ blixard_upgrade_tasks | realpath }}"
     apply:

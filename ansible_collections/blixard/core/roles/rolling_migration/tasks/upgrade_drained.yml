@@ -2,5 +2,5 @@
 - name: Upgrade
   ansible.builtin.include_tasks: upgrade.yml
 
-- name: Look again whether it needs a reboot
+- name: Check again whether the host needs a reboot
   ansible.builtin.include_tasks: why.yml

@@ -1,8 +1,8 @@
 ---
-- name: Ask the hosts
+- name: Query the hosts
   ansible.builtin.include_tasks: ask.yml
 
-- name: Note that the turn of each will come
+- name: Mark the host as due for an upgrade
   ansible.builtin.set_fact:
     blixard_work:
       host: "{{ inventory_hostname }}"
@@ -12,5 +12,5 @@
       steers: false
     blixard_leads: "{{ blixard_record.member.leads | default(false) }}"
 
-- name: Check that all is well before a host is touched
+- name: Run the preflight checks before any host is changed
   ansible.builtin.include_tasks: preflight.yml

@@ -1,5 +1,5 @@
 ---
-- name: Look for reasons to reboot
+- name: Run the default reboot detection
   ansible.builtin.script:
     cmd: why_reboot.sh {{ blixard_most_uptime_hours }}
   register: blixard_reasons

@@ -1,21 +1,24 @@
 ---
-# Its name in the cluster.
+# Name of the node in the cluster.
 blixard_member: >-
   {{ (blixard_settings | default({})).node.name | default(ansible_facts.hostname | default(inventory_hostname_short)) }}
 
-# Why a node takes no VMs that this role has emptied. A run that is started again knows it by that.
+# The drain reason that this role sets. A resumed run uses it to recognize the nodes that it
+# drained.
 blixard_mark: rolling migration
 
-# Whether the controller is this host, or runs in a container there.
+# If Ansible runs on this host, or in a container on it, the reboot is delayed until the run has
+# ended.
 blixard_last_words_seconds: 60
 blixard_steers: >-
   {{ blixard_steering_host == inventory_hostname if blixard_steering_host | length > 0
      else blixard_boot.stdout | default('') == lookup('file', '/proc/sys/kernel/random/boot_id', errors='ignore') }}
 
-# What the cluster says of this host.
+# This host's node record.
 blixard_record: "{{ blixard_own.nodes | default([]) | first | default({}) }}"
 
-# A run that ended half-way has left it so; or a person has taken it out, and it stays out.
+# A node is out of service because of an interrupted run, or because an operator cordoned it. In the
+# second case it stays cordoned.
 blixard_is_out: "{{ blixard_record.state | default('active') != 'active' }}"
 blixard_left: "{{ blixard_is_out and blixard_record.reason == blixard_mark }}"
 blixard_taken_out: "{{ blixard_is_out and blixard_record.reason != blixard_mark }}"
@@ -27,40 +30,41 @@ blixard_foreign: >-
      | rejectattr(0, 'in', (blixard_elsewhere | default(blixard_vms)).vms | default([]) | map(attribute='uuid') | list)
      | map('last') | map('trim') | reject('in', blixard_expendable_guests) }}
 
-# The packages that an upgrade would bring.
+# The packages that have an upgrade.
 blixard_due: >-
   {{ blixard_simulated.stdout_lines | default([]) | select('match', 'Inst ')
      | map('regex_replace', '^Inst (\S+).*$', '\1') }}
 blixard_to_upgrade: >-
   {{ blixard_upgrade != 'never' and (blixard_due | length > 0 or blixard_upgrade_tasks | length > 0) }}
 
-# Who looks whether it needs a reboot.
+# The task file that detects whether the host needs a reboot.
 blixard_check_file: >-
   {{ blixard_reboot_check_tasks | realpath if blixard_reboot_check_tasks | length > 0 else 'why_default.yml' }}
 
-# What speaks against a run, where it is bad.
+# Preflight checks for each host. The run fails with each message whose condition is true.
 blixard_checks:
-  - bad: "{{ blixard_own.unreachable | default(false) }}"
-    says: "it does not answer: {{ blixard_own.msg | default('') }}"
-  - bad: "{{ blixard_own.nodes is not defined and not blixard_own.unreachable | default(false) }}"
-    says: "its daemon does not answer: {{ blixard_own.msg | default('') }}"
-  - bad: "{{ blixard_own.nodes is defined and blixard_record | length == 0 }}"
-    says: "the cluster has no node {{ blixard_member }}: give its name there as blixard_settings.node.name"
-  - bad: "{{ blixard_guests.rc | default(0) != 0 }}"
-    says: "its hypervisor does not answer: {{ blixard_guests.stderr | default('') }}"
-  - bad: "{{ blixard_foreign | length > 0 }}"
-    says: >-
-      guests run there that are not Blixard's: {{ blixard_foreign | join(', ') }}. Shut them down, or name them in
-      blixard_expendable_guests
-  - bad: "{{ 'cache_updated' not in blixard_lists | default({'cache_updated': false}) and not ansible_check_mode }}"
-    says: "its lists of packages cannot be read: {{ blixard_lists.msg | default('') }}"
-  - bad: "{{ blixard_simulated.rc | default(0) != 0 }}"
-    says: "its packages cannot be upgraded: {{ blixard_simulated.stderr | default('') }}"
-  # While a host that was left half-way is out, the others may have no room yet: each is asked again in its turn.
-  - bad: "{{ blixard_plan.error is defined and (blixard_left or blixard_expected | length == 0) }}"
-    says: "{{ blixard_plan.error.message | default('') }}"
+  - failed: "{{ blixard_own.unreachable | default(false) }}"
+    message: "the host is unreachable: {{ blixard_own.msg | default('') }}"
+  - failed: "{{ blixard_own.nodes is not defined and not blixard_own.unreachable | default(false) }}"
+    message: "the daemon does not respond: {{ blixard_own.msg | default('') }}"
+  - failed: "{{ blixard_own.nodes is defined and blixard_record | length == 0 }}"
+    message: "the cluster has no node {{ blixard_member }}: set blixard_settings.node.name to its node name"
+  - failed: "{{ blixard_guests.rc | default(0) != 0 }}"
+    message: "the hypervisor does not respond: {{ blixard_guests.stderr | default('') }}"
+  - failed: "{{ blixard_foreign | length > 0 }}"
+    message: >-
+      guests that Blixard does not manage are running: {{ blixard_foreign | join(', ') }}. Shut them down, or list
+      them in blixard_expendable_guests
+  - failed: "{{ 'cache_updated' not in blixard_lists | default({'cache_updated': false}) and not ansible_check_mode }}"
+    message: "the package lists cannot be updated: {{ blixard_lists.msg | default('') }}"
+  - failed: "{{ blixard_simulated.rc | default(0) != 0 }}"
+    message: "the packages cannot be upgraded: {{ blixard_simulated.stderr | default('') }}"
+  # While an interrupted run has left a host drained, the other nodes may lack capacity. Each drain
+  # is checked again when its batch starts.
+  - failed: "{{ blixard_plan.error is defined and (blixard_left or blixard_expected | length == 0) }}"
+    message: "{{ blixard_plan.error.message | default('') }}"
 
-# Of the run as a whole.
+# Preflight checks for the run as a whole.
 blixard_voters: "{{ blixard_cluster.nodes | default([]) | selectattr('member.votes') | map(attribute='name') }}"
 blixard_silent: >-
   {{ blixard_cluster.nodes | default([]) | selectattr('member.votes') | selectattr('member.state', 'eq', 'unreachable')
@@ -72,53 +76,54 @@ blixard_files: >-
   {{ [blixard_upgrade_tasks, blixard_reboot_check_tasks, blixard_before_tasks, blixard_drained_tasks,
       blixard_after_tasks] | select | map('realpath') }}
 blixard_run_checks:
-  - bad: "{{ ansible_play_hosts | length < ansible_play_hosts_all | length }}"
-    says: "hosts that did not answer: {{ ansible_play_hosts_all | difference(ansible_play_hosts) | join(', ') }}"
-  - bad: "{{ ansible_play_batch | length < ansible_play_hosts | length }}"
-    says: "the play has serial, and this role has to see all hosts: say blixard_at_once instead"
-  - bad: "{{ blixard_files | reject('file') | length > 0 }}"
-    says: "files that are not there: {{ blixard_files | reject('file') | join(', ') }}"
-  - bad: "{{ blixard_votes_due and blixard_voters | length < 3 }}"
-    says: >-
-      the cluster decides nothing while one of its {{ blixard_voters | length }} voters is away: add members, or accept
-      that with blixard_without_majority
-  - bad: "{{ blixard_votes_due and blixard_cluster.can_miss | default(1) == 0 and blixard_silent | length > 0 }}"
-    says: "the cluster can miss no other voter while these do not answer: {{ blixard_silent | join(', ') }}"
+  - failed: "{{ ansible_play_hosts | length < ansible_play_hosts_all | length }}"
+    message: "unreachable hosts: {{ ansible_play_hosts_all | difference(ansible_play_hosts) | join(', ') }}"
+  - failed: "{{ ansible_play_batch | length < ansible_play_hosts | length }}"
+    message: "the play uses serial, but this role needs all hosts at once: use blixard_at_once instead"
+  - failed: "{{ blixard_files | reject('file') | length > 0 }}"
+    message: "missing task files: {{ blixard_files | reject('file') | join(', ') }}"
+  - failed: "{{ blixard_votes_due and blixard_voters | length < 3 }}"
+    message: >-
+      the cluster loses quorum while one of its {{ blixard_voters | length }} voters is down: add voters, or accept
+      this with blixard_without_majority
+  - failed: "{{ blixard_votes_due and blixard_cluster.can_miss | default(1) == 0 and blixard_silent | length > 0 }}"
+    message: "the cluster cannot lose another voter while these are unreachable: {{ blixard_silent | join(', ') }}"
 
-# Of all hosts.
+# The work and the failed checks of all hosts.
 blixard_works: "{{ ansible_play_hosts | map('extract', hostvars, 'blixard_work') }}"
 blixard_objections: >-
-  {{ blixard_run_checks | selectattr('bad') | map(attribute='says') | list
+  {{ blixard_run_checks | selectattr('failed') | map(attribute='message') | list
      + ansible_play_hosts | map('extract', hostvars, 'blixard_against') | flatten }}
 
-# Nodes that an earlier run has emptied, and hosts that can tell.
+# The nodes that an earlier run has drained, and the hosts whose daemons respond.
 blixard_expected: >-
   {{ blixard_cluster.nodes | default([]) | selectattr('reason', 'eq', blixard_mark) | map(attribute='name') }}
 blixard_answering: >-
   {{ ansible_play_hosts | zip(ansible_play_hosts | map('extract', hostvars, 'blixard_own'))
      | selectattr('1.nodes', 'defined') | map('first') }}
 
-# Guests that a reboot would end. Who leaves VMs to the host by name has accepted it for them.
+# The guests that a reboot would stop. With blixard_unmovable=leave, the operator has accepted this
+# for the node's VMs.
 blixard_left_there: "{{ blixard_vms.vms | map(attribute='uuid') if blixard_unmovable == 'leave' else [] }}"
 blixard_still_on: >-
   {{ blixard_running | rejectattr(0, 'in', blixard_left_there | list) | map('last') | map('trim')
      | reject('in', blixard_expendable_guests) }}
 
-# The voters among the hosts whose turn it is.
+# The voters in the current batch.
 blixard_voters_of_turn: >-
   {{ blixard_works | selectattr('host', 'in', blixard_turn) | map(attribute='node') | select('in', blixard_voters) }}
 
-# The hosts whose turn it is that run a member of etcd, set up by the role blixard.core.etcd.
+# The hosts in the current batch that run an etcd member set up by the role blixard.core.etcd.
 blixard_etcd_of_turn: >-
   {{ blixard_turn | zip(blixard_turn | map('extract', hostvars, 'blixard_runs_etcd')) | selectattr(1) | map('first') }}
 
-# What became of a host that failed.
+# The scheduling state of a host that failed.
 blixard_stands: >-
-  {{ 'It takes VMs again.' if blixard_reverted.node.state | default('') == 'active'
-     else 'It takes no VMs, as before.' if blixard_taken_out
-     else 'It takes no VMs until: blixard node uncordon ' ~ blixard_member }}
+  {{ 'The node is active again.' if blixard_reverted.node.state | default('') == 'active'
+     else 'The node stays cordoned, as it was before the run.' if blixard_taken_out
+     else 'The node stays cordoned until you run: blixard node uncordon ' ~ blixard_member }}
 
-# What became of this host, for the report.
+# This host's result, for the report.
 blixard_became:
   host: "{{ inventory_hostname }}"
   node: "{{ blixard_member }}"
@@ -135,10 +140,10 @@ blixard_became:
   notes: "{{ blixard_returned.warnings | default([]) }}"
   message: >-
     {{ blixard_failure ~ '. ' ~ blixard_stands if blixard_failure
-       else 'the run was steered from it, so it reboots in a minute. Start the run again then: it gives the host back
-       to the cluster' if blixard_reboots else '' }}
+       else 'Ansible runs on this host, so the host reboots in a minute. Run the playbook again afterwards to return
+       the host to service' if blixard_reboots else '' }}
 
-# Of all hosts. One that was lost on the way can say nothing itself.
+# The results of all hosts. A host that became unreachable cannot record its own result.
 blixard_lost: "{{ ansible_play_hosts_all | difference(ansible_play_hosts) }}"
 blixard_outcomes: >-
   {{ ansible_play_hosts | map('extract', hostvars, 'blixard_outcome') | list

@@ -10,41 +10,45 @@ DOCUMENTATION = r"""
 short_description: Receive the events of a Blixard cluster
 version_added: "0.9.0"
 description:
-  - Asks the cluster what has happened, and hands each event to the rules as C(event.blixard).
-  - It keeps trying while the cluster does not answer, and ends if the cluster refuses it.
+  - Polls the cluster for events, and passes each event to the rules as C(event.blixard).
+  - The source retries while the cluster is unreachable, and exits if the cluster rejects a request.
 options:
   types:
     description:
-      - The events that are wanted; all by default.
-      - V(change), V(gap) and V(disk_failed) need the role auditor or admin.
+      - The event types to receive. The default is all types.
+      - V(change), V(gap) and V(disk_failed) require the auditor or admin role.
     type: list
     elements: str
     choices: [change, gap, disk_failed, vm_state, node_state]
   after_index:
-    description: Begin after the event with this C(index); V(0) replays the whole audit log. By default, begin now.
+    description: >-
+      Start after the event with this C(index). V(0) replays the entire audit log. By default, only
+      new events are received.
     type: int
   index_file:
-    description: File that keeps the index over a restart. Once it exists, O(after_index) is ignored.
+    description: File that stores the index across restarts. If the file exists, O(after_index) is ignored.
     type: str
   interval:
-    description: Seconds between two looks at the cluster.
+    description: Polling interval in seconds.
     type: float
     default: 5.0
   endpoint:
-    description: Where the API listens, as for the modules. By default E(BLIXARD_ENDPOINT), or the local socket.
+    description: >-
+      API endpoints, in the same format as for the modules. The default is E(BLIXARD_ENDPOINT), or
+      the local socket.
     type: list
     elements: str
   token:
     description: API token for V(https://) endpoints. By default E(BLIXARD_TOKEN).
     type: str
   ca_file:
-    description: PEM file with the authority of the cluster's certificates. By default E(BLIXARD_CA_FILE).
+    description: PEM file with the cluster's CA certificate. The default is E(BLIXARD_CA_FILE).
     type: str
   caller:
-    description: What the caller calls itself in the cluster's audit log. By default E(BLIXARD_CALLER).
+    description: Caller name to record in the cluster's audit log. The default is E(BLIXARD_CALLER).
     type: str
   timeout:
-    description: Seconds for one call.
+    description: Timeout in seconds for one API call.
     type: float
     default: 30.0
 """
@@ -106,7 +110,7 @@ async def main(queue: asyncio.Queue, args: dict[str, Any]) -> None:
 
 
 async def _look(watcher: Watcher, interval: float) -> list[dict[str, Any]]:
-    """The new events, as soon as the cluster answers."""
+    """Return the new events, retrying while the cluster is unreachable."""
     warned = False
     while True:
         try:
@@ -115,12 +119,12 @@ async def _look(watcher: Watcher, interval: float) -> list[dict[str, Any]]:
             if error.code not in AWAY and not error.transient:
                 raise
             if not warned:
-                _log.warning("blixard: the cluster does not answer; trying every %g s: %s", interval, error)
+                _log.warning("blixard: the cluster is unreachable; retrying every %g s: %s", interval, error)
             warned = True
             await asyncio.sleep(max(interval, error.retry_after or 0))
         else:
             if warned:
-                _log.warning("blixard: the cluster answers again")
+                _log.warning("blixard: the cluster is reachable again")
             return events
 
 
