@@ -1,18 +1,18 @@
 ---
-# Back up the VMs that have no backup of the last hour, while they run:
+# Back up the VMs that have no backup from the last hour. The VMs keep running:
 #   ansible-playbook blixard.core.backup
 #   ansible-playbook blixard.core.backup -e backup_labels=tier=db -e backup_store=nas -e backup_verify=true
-# Run it again after a failure: it goes on with the VMs that are left.
+# After a failure, run the playbook again to back up the remaining VMs.
 - name: Back up VMs
   hosts: localhost
   gather_facts: false
   vars:
     ansible_python_interpreter: "{{ ansible_playbook_python }}"
     backup_vm: "" # the name of one VM
-    backup_labels: "" # or those with labels, as tier=db,stage=prod; without either, all
-    backup_store: "" # where there are several
-    backup_max_age: 1h # a backup this new is enough; 0: always take one
-    backup_verify: false # read the backups once more
+    backup_labels: "" # or labels, such as tier=db,stage=prod; the default is all VMs
+    backup_store: "" # required if there are several stores
+    backup_max_age: 1h # skip VMs with a backup at most this old; 0 always takes a backup
+    backup_verify: false # read the backups back to verify them
     # The lookup keeps a name such as "007" unchanged when an AWX survey supplies it.
     chosen_vm: "{{ lookup('blixard.core.answer', 'backup_vm') }}"
     chosen_labels: "{{ lookup('blixard.core.answer', 'backup_labels') }}"
@@ -29,7 +29,7 @@
         max_age: "{{ lookup('blixard.core.answer', 'backup_max_age') }}"
       register: backed_up
 
-    - name: Verify them
+    - name: Verify the backups
       blixard.core.blixard_backup:
         name: "{{ item.name }}"
         backup: "{{ item.id }}"
@@ -40,12 +40,12 @@
         label: "{{ item.name }}: {{ item.id }}"
       when: backup_verify | bool
 
-    - name: Save the ids for who comes next
+    - name: Save the backup IDs as an artifact
       ansible.builtin.set_stats:
         data:
           blixard_backups: "{{ backed_up.backups | items2dict(key_name='name', value_name='id') }}"
         aggregate: false
 
-    - name: Say what was done
+    - name: Show the result
       ansible.builtin.debug:
         msg: "{{ backed_up.msg }}"

@@ -1,18 +1,18 @@
 ---
-# Bring a version of an image to the nodes that are to start VMs from it, before they do:
+# Distribute an image version to nodes before VMs need it:
 #   ansible-playbook blixard.core.image_rollout -e image_name=debian -e image_version=13.2 -e image_path=debian.qcow2
-# Nodes fetch it from each other; only what older versions do not have already moves. Run it again at any
-# time: it says what has changed, and waits for copies that are still on their way.
+# Nodes fetch the image from each other, and transfer only the data that older versions do not
+# contain. The playbook is idempotent, and waits for transfers that are still in progress.
 - name: Roll out an image
   hosts: localhost
   gather_facts: false
   vars:
     ansible_python_interpreter: "{{ ansible_playbook_python }}"
     image_version: "1"
-    image_nodes: [all] # names, or labels as zone=b
-    image_keep: 0 # the newest so many versions stay, and those that VMs use; 0: all of them
+    image_nodes: [all] # node names, or labels such as zone=b
+    image_keep: 0 # keep this many of the newest versions, and all versions in use; 0 keeps all versions
   tasks:
-    - name: Bring the image to the nodes
+    - name: Distribute the image to the nodes
       blixard.core.blixard_image:
         name: "{{ image_name }}"
         version: "{{ image_version }}"
@@ -22,20 +22,20 @@
         prefetched: "{{ image_nodes }}"
       register: rollout
 
-    - name: Say who sent it
+    - name: Show the bytes that each node sent
       ansible.builtin.debug:
         msg:
-          sent by nodes that had it: "{{ rollout.transferred.origin }}"
-          given on by others: "{{ rollout.transferred.peers }}"
+          sent by nodes that had the image: "{{ rollout.transferred.origin }}"
+          forwarded by other nodes: "{{ rollout.transferred.peers }}"
       when: not ansible_check_mode
 
-    - name: Look for older versions
+    - name: List the versions of the image
       blixard.core.blixard_image_info:
         name: "{{ image_name }}"
       register: known
       when: image_keep | int > 0
 
-    - name: Delete those that no VM uses
+    - name: Delete old versions that no VM uses
       blixard.core.blixard_image:
         name: "{{ item.name }}"
         version: "{{ item.version }}"

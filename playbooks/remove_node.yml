@@ -1,8 +1,8 @@
 ---
-# Move a node's VMs and images to other nodes, and remove it from the cluster:
+# Migrate a node's VMs and images to other nodes, and remove the node from the cluster:
 #   ansible-playbook -i INVENTORY blixard.core.remove_node -e blixard_remove=node3
-# For a node that is dead for good, add -e blixard_data_lost=true. The hosts are those of the inventory's
-# group blixard. Variables:
+# For a node that is permanently lost, add -e blixard_data_lost=true. The playbook runs on the
+# inventory group blixard. To list the variables:
 #   ansible-doc -t role -e remove blixard.core.cluster
 - name: Remove a node from the cluster
   hosts: blixard

@@ -1,21 +1,21 @@
 ---
-# Make a VM of a backup, and start it:
+# Restore a VM from a backup, and start it:
 #   ansible-playbook blixard.core.restore -e restore_vm=web1
 #   ansible-playbook blixard.core.restore -e restore_vm=web1 -e restore_new_name=web1-check
-# A VM that has the name is left as it is. With -e restore_replace=true it is stopped and gets the disks of the
-# backup, each time, once that is known to be whole.
+# An existing VM with that name is not changed. With -e restore_replace=true, every run verifies the
+# backup, stops the VM and replaces its disks.
 - name: Restore a VM
   hosts: localhost
   gather_facts: false
   vars:
     ansible_python_interpreter: "{{ ansible_playbook_python }}"
-    restore_backup: "" # its id; by default the newest
-    restore_store: "" # where there are several
-    restore_node: "" # the node that opens the store, where nodes do not share it
+    restore_backup: "" # the backup ID; the default is the newest backup
+    restore_store: "" # required if there are several stores
+    restore_node: "" # the node that opens the store, if the nodes do not share it
     restore_new_name: ""
     restore_replace: false
-    restore_keep_identity: false # the UUID and the addresses of a VM that is gone
-    restore_drop_labels: [] # keys of labels that the VM does not get; "*" stands for all
+    restore_keep_identity: false # keep the UUID and addresses of a deleted VM
+    restore_drop_labels: [] # keys of the labels to omit; "*" omits all labels
     restore_start: true
     # The lookup keeps a name such as "007" unchanged when an AWX survey supplies it.
     chosen_vm: "{{ lookup('blixard.core.answer', 'restore_vm') }}"
@@ -28,40 +28,40 @@
     group/blixard.core.all:
       caller: "{{ blixard_job | default(omit) }}"
   tasks:
-    - name: Look for its backups
+    - name: List the backups of the VM
       blixard.core.blixard_backup_info:
         name: "{{ chosen_vm }}"
         store: "{{ chosen_store }}"
         node: "{{ chosen_node }}"
       register: found
 
-    - name: Stop if there is none
+    - name: Fail if the VM has no backup
       ansible.builtin.fail:
-        msg: The store has no backup of a VM '{{ chosen_vm }}'. blixard vm backup list shows what it has.
+        msg: "The store has no backup of a VM '{{ chosen_vm }}'. To list its backups, run: blixard vm backup list"
       when: not chosen_vm or found.backups | length == 0
 
     - name: Choose the backup
       ansible.builtin.set_fact:
         restored_id: "{{ chosen_backup or found.default_backup }}"
 
-    - name: Look for a VM that it replaces
+    - name: Check whether the VM exists
       blixard.core.blixard_vm_info:
         name: "{{ restored_name }}"
       register: there
 
-    - name: Make way for it
+    - name: Prepare the in-place restore
       when: restore_replace | bool and there.vms | length > 0
       block:
-        - name: Leave it running if the backups are those of another VM or cluster
+        - name: Fail if the backups belong to another VM or cluster
           ansible.builtin.fail:
             msg: >-
               This cluster has no backup of the VM that is now called {{ chosen_vm }}. To use one of
               {{ found.backups[-5:] | map(attribute='id') | join(', ') }}, set restore_backup.
           when: not restored_id
 
-        - name: Leave it running if its snapshots stand in the way
+        - name: Fail if the VM has snapshots
           ansible.builtin.fail:
-            msg: "{{ restored_name }} has snapshots, which would go with its disks. Delete them first."
+            msg: "{{ restored_name }} has snapshots, which would be lost with its disks. Delete them first."
           when: there.vms[0].snapshots | length > 0
 
         - name: Verify the backup while the VM still runs
@@ -77,7 +77,7 @@
             name: "{{ restored_name }}"
             state: stopped
 
-    - name: Restore it
+    - name: Restore the backup
       blixard.core.blixard_backup:
         name: "{{ chosen_vm }}"
         backup: "{{ [restored_id] | select | list }}"
@@ -91,12 +91,12 @@
         start: "{{ restore_start }}"
       register: restored
 
-    - name: Save the VM for who comes next
+    - name: Save the VM as an artifact
       ansible.builtin.set_stats:
         data:
           blixard_vm: "{{ restored.vm }}"
         aggregate: false
 
-    - name: Say what was done
+    - name: Show the result
       ansible.builtin.debug:
         msg: "{{ restored.msg }}{{ '' if restored is changed else '; see restore_replace and restore_new_name' }}"

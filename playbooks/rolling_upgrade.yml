@@ -1,28 +1,28 @@
 ---
-# Give the hosts another version of Blixard. Their daemons start anew one after another, the one that leads
-# last; guests run on, and nobody moves:
+# Install another version of Blixard. The daemons restart one at a time, and the leader restarts
+# last. Guests keep running and are not migrated:
 #   ansible-playbook -i INVENTORY blixard.core.rolling_upgrade -e blixard_wheel=blixard-0.10.0-py3-none-any.whl
-# It ends where a host fails. Start it again then, with this wheel or the old one: it does what is left to do.
-# The hosts are those of the inventory's group blixard; what its variables can say:
+# The run stops if a host fails. Run the playbook again, with the new or the old wheel, to process
+# the remaining hosts. The playbook runs on the inventory group blixard. To list the variables:
 #   ansible-doc -t role blixard.core.node
-- name: Look whether all is well
+- name: Check the health of the cluster
   hosts: blixard
   become: true
   gather_facts: false
   strategy: linear
   any_errors_fatal: true
   tasks:
-    - name: Check it before a host is touched
+    - name: Run the preflight checks
       ansible.builtin.include_role:
         name: blixard.core.rolling_migration
         tasks_from: well.yml
 
-    - name: Tell the one that leads from the others
+    - name: Group the hosts into leader and followers
       ansible.builtin.group_by:
         key: blixard_{{ 'leads' if blixard_leads else 'follows' }}
       changed_when: false
 
-- name: Upgrade those that follow
+- name: Upgrade the followers
   hosts: blixard_follows
   become: true
   gather_subset: [min]
@@ -31,7 +31,7 @@
   roles:
     - blixard.core.node
 
-- name: Upgrade the one that leads
+- name: Upgrade the leader
   hosts: blixard_leads
   become: true
   gather_subset: [min]
@@ -40,18 +40,18 @@
   roles:
     - blixard.core.node
 
-- name: See what they run now
+- name: Verify the upgrade
   hosts: blixard
   become: true
   gather_facts: false
   tasks:
-    - name: Wait until the host has what the cluster decided meanwhile
+    - name: Wait until the node has caught up with the cluster
       blixard.core.blixard_node_info:
         name: "{{ blixard_work.node }}"
         wait: true
         wait_timeout: 600
       register: blixard_now
 
-    - name: Say which version it runs
+    - name: Show the node's version
       ansible.builtin.debug:
         msg: "{{ blixard_now.nodes[0].version }}"

@@ -51,7 +51,7 @@ def test_every_field_of_a_vm_is_an_option() -> None:
 
 def test_choices_are_those_of_the_api() -> None:
     assert set(VM_OPTIONS["state"]["choices"]) == words(DesiredState) | set(_vm.STATE_ALIASES)
-    assert set(_vm.REACHED) == set(_vm.IMPOSSIBLE) == words(DesiredState)
+    assert set(_vm.STATE_CONDITIONS) == set(_vm.EXCLUDED_CONDITIONS) == words(DesiredState)
     assert set(VM_OPTIONS["wait_for"]["choices"]) == words(WaitCondition)
     formats = set(_argspec.IMAGE["argument_spec"]["format"]["choices"])
     assert formats == words(ImageFormat) | {"auto"}

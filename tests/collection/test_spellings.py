@@ -15,8 +15,14 @@ from ansible.parsing.dataloader import DataLoader
 
 from ansible_collections.blixard.core.plugins.module_utils import _argspec, _http, _text, _vm
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.plugin_utils._spellings import DURATIONS, respelled
-from ansible_collections.blixard.core.plugins.plugin_utils._texts import as_texts, plain
+from ansible_collections.blixard.core.plugins.plugin_utils._normalization import (
+    DURATIONS,
+    normalize_options,
+)
+from ansible_collections.blixard.core.plugins.plugin_utils._string_coercion import (
+    coerce_strings,
+    untagged,
+)
 from blixard.cli.base import pairs, values
 from blixard.cli.vm import network
 from blixard.client.address import parse
@@ -105,8 +111,8 @@ def setting(name: str) -> Reader:
 def task(args: Mapping[str, object]) -> tuple[dict[str, Any], list[str]]:
     """The options that the module blixard_vm has of a task's arguments, and the warnings."""
     spec = _argspec.VM["argument_spec"]
-    texts, warnings = as_texts(spec, {"name": "web1", **args})
-    typed, more = respelled(spec, texts)
+    texts, warnings = coerce_strings(spec, {"name": "web1", **args})
+    typed, more = normalize_options(spec, texts)
     checked = ArgumentSpecValidator(**_argspec.VM).validate(typed)
     if checked.error_messages:
         raise ApiError("invalid_argument", "; ".join(checked.error_messages))
@@ -165,7 +171,7 @@ TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
         ENDPOINTS,
         {
             "client": lambda text: str(parse(text)),
-            "collection": lambda text: _http.read_endpoints([text])[0].text,
+            "collection": lambda text: _http.parse_endpoints([text])[0].text,
         },
     ),
     (
@@ -277,7 +283,7 @@ def test_every_option_that_counts_seconds_takes_a_duration() -> None:
     ]
     assert {name for _, name in timed} == set(DURATIONS)
     for spec, name in timed:
-        assert respelled(spec, {name: "5m"}) == ({name: 300}, [])
+        assert normalize_options(spec, {name: "5m"}) == ({name: 300}, [])
     assert task({"wait_timeout": "500ms"})[0]["wait_timeout"] == 0.5
 
 
@@ -317,7 +323,7 @@ async def test_variables_of_a_playbook_as_they_are_saved(tmp_path: Path) -> None
     async def read(data: bytes) -> object:
         file.write_bytes(data)
         try:
-            params, warnings = task(plain(variables(file)))
+            params, warnings = task(untagged(variables(file)))
             request = _vm._request(params, check_mode=False)
             validate.string_map(request["spec"].get("labels", {}), "labels", entries=1)
         except AnsibleError:

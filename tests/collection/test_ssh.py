@@ -59,7 +59,7 @@ def test_why_there_is_no_way_in(home: Home, far: str, setting: str, code: str, w
     config.write_text("\n".join([*kept, setting]))
     with pytest.raises(ApiError, match=words) as caught:
         Client([far], retries=0).call(LIST, {})
-    assert (caught.value.code, caught.value.elsewhere) == (code, True)
+    assert (caught.value.code, caught.value.try_next_endpoint) == (code, True)
 
 
 def test_nobody_listens_there(home: Home, tmp_path: Path) -> None:

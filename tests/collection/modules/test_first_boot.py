@@ -8,7 +8,10 @@ import pytest
 import yaml
 
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.plugin_utils._logins import of_vm, of_vms
+from ansible_collections.blixard.core.plugins.plugin_utils._logins import (
+    prepare_vm_login,
+    prepare_vms_logins,
+)
 from ansible_collections.blixard.core.tests.unit.api_server import ApiServer, reply
 from ansible_collections.blixard.core.tests.unit.values import applied, vm
 from blixard.cli.vm.cloud_init import user_data as by_command
@@ -101,7 +104,7 @@ def test_a_default_password_is_hashed_for_each_vm() -> None:
         "defaults": {"password": "hush", "ssh_keys": BEN},
         "vms": [{"name": "a"}, {"name": "b"}],
     }
-    assert of_vms(args, nowhere) == {
+    assert prepare_vms_logins(args, nowhere) == {
         "defaults": {"ssh_keys": [BEN]},
         "vms": [{"name": name, "password": hashed("hush", name)} for name in "ab"],
     }
@@ -110,9 +113,9 @@ def test_a_default_password_is_hashed_for_each_vm() -> None:
 @pytest.mark.parametrize("written", ["0123", "yes", "1.10", "2026-01-01", "\u201chush\u201d"])
 def test_a_password_that_yaml_changes_is_refused(written: str) -> None:
     with pytest.raises(ApiError, match=r"password: .*quote"):
-        of_vm({"name": "a", **yaml.safe_load(f"password: {written}")}, nowhere)
+        prepare_vm_login({"name": "a", **yaml.safe_load(f"password: {written}")}, nowhere)
 
 
 def test_a_vm_is_deleted_without_its_keys_file() -> None:
     gone = {"name": "a", "state": "absent"}
-    assert of_vm({**gone, "ssh_keys": ["gone.pub"], "password": "hush"}, nowhere) == gone
+    assert prepare_vm_login({**gone, "ssh_keys": ["gone.pub"], "password": "hush"}, nowhere) == gone

@@ -168,23 +168,23 @@ def test_an_io_error_is_a_failed_disk_once_and_a_full_disk_is_none() -> None:
         return {"u": vm("paused", node=node, status={"message": disk_error_reason({"vda": error})})}
 
     broken, full = libvirt.VIR_DOMAIN_DISK_ERROR_UNSPEC, libvirt.VIR_DOMAIN_DISK_ERROR_NO_SPACE
-    (event,) = _events.of_vms(None, paused(broken))
+    (event,) = _events.vm_events(None, paused(broken))
     assert (event["type"], event["node"], event["cause"]) == ("disk_failed", "n1", "io_error")
-    assert not list(_events.of_vms(paused(broken), paused(broken, "n2"))), "it was moved away"
-    assert not list(_events.of_vms(None, paused(full)))
+    assert not list(_events.vm_events(paused(broken), paused(broken, "n2"))), "it was moved away"
+    assert not list(_events.vm_events(None, paused(full)))
 
 
 def test_the_first_look_reports_unreachable_nodes() -> None:
     nodes = [{"name": f"n{ms}", "state": "active", "silent_since_ms": ms} for ms in (0, 1)]
-    (event,) = _events.of_nodes(None, _events.node_states(nodes))
+    (event,) = _events.node_events(None, _events.node_states(nodes))
     assert (event["node"], event["state"]) == ("n1", "unreachable")
 
 
 def test_records_that_a_node_lacks_are_a_gap() -> None:
-    (event,) = _events.of_record(asdict(audit.lost(ClusterState(), 3, 9)))
+    (event,) = _events.record_events(asdict(audit.lost(ClusterState(), 3, 9)))
     assert (event["type"], event["entries"]) == ("gap", "3-9")
 
 
 def test_a_program_in_a_guest_cannot_pose_as_a_failed_disk() -> None:
     record = AuditEvent(resource="vm/web1", fields=("copy=damaged",), code="ok")
-    assert [one["type"] for one in _events.of_record(asdict(record))] == ["change"]
+    assert [one["type"] for one in _events.record_events(asdict(record))] == ["change"]

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._argspec import CLUSTER_BACKUP
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
-from ansible_collections.blixard.core.plugins.module_utils._downloads import backup
+from ansible_collections.blixard.core.plugins.module_utils._exports import back_up_state
 from ansible_collections.blixard.core.plugins.plugin_utils._action import ApiAction
 
 
@@ -16,4 +16,4 @@ class ActionModule(ApiAction):
     SPEC = CLUSTER_BACKUP
 
     def perform(self, client: Client, params: dict) -> dict:
-        return backup(client, params, self._task.check_mode)
+        return back_up_state(client, params, self._task.check_mode)

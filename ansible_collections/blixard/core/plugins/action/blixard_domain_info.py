@@ -5,7 +5,7 @@
 from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._argspec import DOMAIN_INFO
-from ansible_collections.blixard.core.plugins.module_utils._arrivals import domains
+from ansible_collections.blixard.core.plugins.module_utils._vm_import import list_domains
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.plugin_utils._action import ApiAction
 
@@ -16,4 +16,4 @@ class ActionModule(ApiAction):
     SPEC = DOMAIN_INFO
 
     def perform(self, client: Client, params: dict) -> dict:
-        return domains(client, params)
+        return list_domains(client, params)

@@ -7,7 +7,7 @@ from __future__ import annotations
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM
 from ansible_collections.blixard.core.plugins.module_utils._vm import ensure
 from ansible_collections.blixard.core.plugins.plugin_utils._action import ApiAction
-from ansible_collections.blixard.core.plugins.plugin_utils._logins import of_vm
+from ansible_collections.blixard.core.plugins.plugin_utils._logins import prepare_vm_login
 
 
 class ActionModule(ApiAction):
@@ -15,8 +15,8 @@ class ActionModule(ApiAction):
 
     SPEC = VM
 
-    def prepared(self, args):
-        return of_vm(args, self.find_file)
+    def prepare_args(self, args):
+        return prepare_vm_login(args, self.find_file)
 
     def perform(self, client, params):
         return ensure(client, params, self._task.check_mode)

@@ -22,11 +22,11 @@ class ActionModule(ApiAction):
         with self._source(params) as path:
             return ensure(client, dict(params, src=path or params["src"]), self._task.check_mode)
 
-    def on_target(self, args: dict, params: dict, task_vars: dict) -> dict:
+    def run_on_target(self, args: dict, params: dict, task_vars: dict) -> dict:
         with self._source(params) as path:
             if path:
                 args = dict(args, src=self.send_file(path))
-        return super().on_target(args, params, task_vars)
+        return super().run_on_target(args, params, task_vars)
 
     @contextmanager
     def _source(self, params: dict) -> Iterator[str | None]:

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_EXPORT
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
-from ansible_collections.blixard.core.plugins.module_utils._downloads import vm
+from ansible_collections.blixard.core.plugins.module_utils._exports import export_vm
 from ansible_collections.blixard.core.plugins.plugin_utils._action import ApiAction
 
 
@@ -16,4 +16,4 @@ class ActionModule(ApiAction):
     SPEC = VM_EXPORT
 
     def perform(self, client: Client, params: dict) -> dict:
-        return vm(client, params, self._task.check_mode)
+        return export_vm(client, params, self._task.check_mode)

@@ -5,7 +5,7 @@
 from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_IMPORT
-from ansible_collections.blixard.core.plugins.module_utils._arrivals import import_vm
+from ansible_collections.blixard.core.plugins.module_utils._vm_import import import_vm
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.plugin_utils._action import ApiAction
 

@@ -8,7 +8,7 @@ from ansible_collections.blixard.core.plugins.module_utils._argspec import VMS
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._vms import ensure
 from ansible_collections.blixard.core.plugins.plugin_utils._action import ApiAction
-from ansible_collections.blixard.core.plugins.plugin_utils._logins import of_vms
+from ansible_collections.blixard.core.plugins.plugin_utils._logins import prepare_vms_logins
 
 
 class ActionModule(ApiAction):
@@ -16,8 +16,8 @@ class ActionModule(ApiAction):
 
     SPEC = VMS
 
-    def prepared(self, args: dict) -> dict:
-        return of_vms(args, self.find_file)
+    def prepare_args(self, args: dict) -> dict:
+        return prepare_vms_logins(args, self.find_file)
 
     def perform(self, client: Client, params: dict) -> dict:
         return ensure(client, params, self._task.check_mode)

@@ -123,7 +123,7 @@ from ansible.utils.display import Display
 from ansible_collections.blixard.core.plugins.module_utils import _guest
 from ansible_collections.blixard.core.plugins.module_utils._client import Client, client_for
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.plugin_utils._api_options import AWAY, api_params
+from ansible_collections.blixard.core.plugins.plugin_utils._api_options import UNREACHABLE_CODES, api_params
 
 HOME = "/root"
 """Working directory for commands and base of relative paths, as after a login."""
@@ -152,7 +152,7 @@ class Connection(ConnectionBase):
     def exec_command(self, cmd: str, in_data: bytes | None = None, sudoable: bool = True) -> tuple[int, bytes, bytes]:
         super().exec_command(cmd, in_data=in_data, sudoable=sudoable)
         script, stdin = f"cd {HOME} 2>/dev/null; {cmd}", in_data or b""
-        with self._calling(f"EXEC {cmd}") as (client, vm):
+        with self._api_call(f"EXEC {cmd}") as (client, vm):
             # Input or a script that is too long for one call goes into a file, which is deleted once it is open.
             if len(stdin) > _guest.STDIN_BYTES_MAX:
                 path = _scratch_path()
@@ -166,19 +166,21 @@ class Connection(ConnectionBase):
             login = {"USER": self.default_user, "LOGNAME": self.default_user}
             done = _guest.run(client, vm, command, stdin, login, self.get_option("command_timeout"))
         if done.truncated:
-            raise AnsibleError(f"blixard: the output of the command in VM {vm} is too large; redirect it to a file and fetch the file")
+            raise AnsibleError(
+                f"blixard: the output of the command in VM {vm} is too large; redirect it to a file and fetch the file"
+            )
         return done.rc, done.stdout, done.stderr
 
     def put_file(self, in_path: str, out_path: str) -> None:
         super().put_file(in_path, out_path)
         if not os.path.exists(in_path):
             raise AnsibleFileNotFound(f"blixard: there is no file {in_path} on the controller")
-        with self._calling(f"PUT {in_path} TO {out_path}") as (client, vm):
+        with self._api_call(f"PUT {in_path} TO {out_path}") as (client, vm):
             _guest.put_file(client, vm, in_path, posixpath.join(HOME, out_path), PRIVATE)
 
     def fetch_file(self, in_path: str, out_path: str) -> None:
         super().fetch_file(in_path, out_path)
-        with self._calling(f"FETCH {in_path} TO {out_path}") as (client, vm):
+        with self._api_call(f"FETCH {in_path} TO {out_path}") as (client, vm):
             _guest.fetch_file(client, vm, posixpath.join(HOME, in_path), out_path)
 
     def close(self) -> None:
@@ -190,7 +192,7 @@ class Connection(ConnectionBase):
         self.close()
 
     @contextmanager
-    def _calling(self, what: str) -> Iterator[tuple[Client, str]]:
+    def _api_call(self, what: str) -> Iterator[tuple[Client, str]]:
         # The options are read each time: one connection may serve the items of a loop over VMs.
         vm = self.get_option("vm")
         display.vvv(what, host=vm)
@@ -209,6 +211,6 @@ def _failure(error: ApiError) -> AnsibleError:
     """Convert an API error to an unreachable host (`wait_for_connection` and `reboot` retry) or a task failure."""
     if error.field == "timeout_seconds":
         return AnsibleError(f"blixard: {error.message} (ansible_blixard_command_timeout)")
-    if error.field in ("name", "agent") or error.code in (*AWAY, "unauthenticated", "permission_denied"):
+    if error.field in ("name", "agent") or error.code in (*UNREACHABLE_CODES, "unauthenticated", "permission_denied"):
         return AnsibleConnectionFailure(f"blixard: {error.message}")
     return AnsibleError(f"blixard: {error}")

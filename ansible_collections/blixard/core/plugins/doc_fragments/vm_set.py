@@ -16,22 +16,22 @@ options:
     suboptions:
       name:
         description:
-          - Name of the VM; the key by which it is found again.
+          - Name of the VM. The name identifies the VM in later tasks.
         type: str
         required: true
       state: &id001
         description:
-          - V(present) makes sure that the VM exists and leaves its power alone; a new VM is not started.
-          - V(started) and V(stopped) also make sure that it exists, which needs O(vms[].image) for a
-            new VM.
-          - V(running) is another name for V(started). Added in version 0.11.0.
-          - V(paused) makes sure that a VM that runs is paused. It keeps its memory, and V(started) lets
-            it go on. A VM that is off cannot be paused. Added in version 0.2.0.
-          - V(restarted) shuts the guest down, within O(vms[].stop_timeout) or, with O(vms[].force=true),
-            at once, and starts it again; a VM that is off is started. It is the one state that acts each
-            time, so the task always reports a change. Added in version 0.2.0.
-          - V(absent) deletes the VM with its root disk and keeps its volumes. A guest that runs is shut
-            down first, within O(vms[].stop_timeout) or, with O(vms[].force=true), at once.
+          - V(present) ensures that the VM exists and does not change its power state. A new VM is not
+            started.
+          - V(started) and V(stopped) also ensure that the VM exists. A new VM requires O(vms[].image).
+          - V(running) is an alias of V(started). Added in version 0.11.0.
+          - V(paused) pauses a running VM. The VM keeps its memory, and V(started) resumes it. A stopped
+            VM cannot be paused. Added in version 0.2.0.
+          - V(restarted) shuts the guest down within O(vms[].stop_timeout), or immediately with O(vms[].force=true),
+            and starts it again. A stopped VM is started. This is the only state that is not idempotent,
+            so the task always reports a change. Added in version 0.2.0.
+          - V(absent) deletes the VM and its root disk, and keeps its volumes. A running guest is first
+            shut down within O(vms[].stop_timeout), or immediately with O(vms[].force=true).
           - The default is V(present).
         type: str
         choices:
@@ -44,67 +44,70 @@ options:
           - running
       image: &id002
         description:
-          - Image to make the disk from, as V(name:version). Needed for a new VM.
+          - Image for the root disk, in the form V(name:version). Required for a new VM.
         type: str
       tenant: &id003
         description:
-          - Tenant that the VM belongs to. For a new one, the default is the token's own tenant, or V(default).
-          - A VM of another tenant is refused; O(blixard.core.blixard_vm#module:new_tenant) moves one.
-            A clone belongs to the tenant of the VM that it is a copy of.
+          - Tenant that owns the VM. The default for a new VM is the token's tenant, or V(default).
+          - The task fails if the VM belongs to another tenant. Use O(blixard.core.blixard_vm#module:new_tenant)
+            to transfer a VM. A clone belongs to the tenant of its source VM.
         type: str
       vcpus: &id004
         description:
           - Number of virtual CPUs.
-          - A running guest takes up more of them at once, up to O(vms[].max_vcpus). Fewer, or more than
-            that, take effect at its next start.
+          - An increase up to O(vms[].max_vcpus) is hot-plugged into a running guest. A decrease, or an
+            increase beyond that limit, takes effect at the next start.
         type: int
         aliases:
           - cores
       memory: &id005
         description:
-          - Memory in MiB, or with a unit, as V(512MiB) or V(2GiB).
-          - A running guest with O(vms[].max_memory) follows at once, up to that; without it, at its next
-            start. It follows by its balloon driver, which Linux has.
+          - Memory in MiB or with a unit, such as V(512MiB) or V(2GiB).
+          - If O(vms[].max_memory) is set, a change up to that limit applies to a running guest immediately.
+            This uses the guest's balloon driver, which Linux includes. Without O(vms[].max_memory), a
+            change takes effect at the next start.
         type: str
         aliases:
           - memory_mib
       max_vcpus: &id006
         description:
-          - How many virtual CPUs the guest can have without a restart; V(0) stands for O(vms[].vcpus).
-            Changes take effect at the next start. Added in version 0.2.0.
+          - Maximum number of virtual CPUs that the guest can have without a restart. V(0) means the same
+            as O(vms[].vcpus). Changes take effect at the next start. Added in version 0.2.0.
         type: int
       max_memory: &id007
         description:
-          - How much memory the guest can have without a restart, as in O(vms[].memory); V(0) stands for
-            O(vms[].memory). The node must have it. Changes take effect at the next start. Added in version
-            0.2.0.
+          - Maximum memory that the guest can have without a restart, in the same format as O(vms[].memory).
+            V(0) means the same as O(vms[].memory). The node must have this much memory. Changes take
+            effect at the next start. Added in version 0.2.0.
         type: str
         aliases:
           - max_memory_mib
       firmware: &id008
         description:
-          - What starts the guest's boot loader; the image must suit it. Changes take effect at the next
-            start. Added in version 0.2.0.
-          - The cluster makes it V(bios) for a new VM when it is not given.
+          - Boot firmware, which the image must support. Changes take effect at the next start. Added
+            in version 0.2.0.
+          - The default for a new VM is V(bios).
         type: str
         choices:
           - bios
           - uefi
       graphics: &id009
         description:
-          - The guest's screen. With V(vnc), C(blixard vm display) shows it to a VNC viewer; nothing listens
-            on the node. Changes take effect at the next start. Added in version 0.2.0.
-          - The cluster makes it V(none) for a new VM when it is not given.
+          - The guest's display. With V(vnc), C(blixard vm display) connects a VNC viewer to the display,
+            and no port is opened on the node. Changes take effect at the next start. Added in version
+            0.2.0.
+          - The default for a new VM is V(none).
         type: str
         choices:
           - none
           - vnc
       os: &id010
         description:
-          - What the guest runs. A new Windows VM gets 2 CPUs, 4 GiB, UEFI, a screen, SATA, e1000e, local
-            time and Hyper-V features, V(windows-11) a TPM and secure boot too, except where other options
-            say otherwise. On an existing VM it sets nothing else.
-          - The cluster makes it V(other) for a new VM when it is not given.
+          - The guest operating system. A new Windows VM defaults to 2 CPUs, 4 GiB of memory, UEFI, a
+            display, SATA, e1000e, local time and Hyper-V features. V(windows-11) also defaults to a TPM
+            and secure boot. Other options override these defaults. On an existing VM, this option changes
+            no other setting.
+          - The default for a new VM is V(other).
         type: str
         choices:
           - other
@@ -114,9 +117,10 @@ options:
           - windows-server
       disk_bus: &id011
         description:
-          - How the root disk and the volumes are connected. V(scsi) is virtio-scsi. V(sata) needs no
-            driver, and takes volumes only while the VM is off. Changes take effect at the next start.
-          - The cluster makes it V(virtio) for a new VM when neither it nor O(vms[].os) is given.
+          - Bus of the root disk and the volumes. V(scsi) is virtio-scsi. V(sata) needs no guest driver,
+            but volumes can be attached only while the VM is stopped. Changes take effect at the next
+            start.
+          - The default for a new VM is V(virtio), unless O(vms[].os) selects another bus.
         type: str
         choices:
           - virtio
@@ -124,8 +128,8 @@ options:
           - scsi
       nic_model: &id012
         description:
-          - What the network cards are. Changes take effect at the next start.
-          - The cluster makes it V(virtio) for a new VM when neither it nor O(vms[].os) is given.
+          - Model of the network interfaces. Changes take effect at the next start.
+          - The default for a new VM is V(virtio), unless O(vms[].os) selects another model.
         type: str
         choices:
           - virtio
@@ -135,78 +139,83 @@ options:
           - rtl8139
       clock: &id013
         description:
-          - What the hardware clock shows. V(local) is the time of the node's zone. Changes take effect
-            at the next start.
-          - The cluster makes it V(utc) for a new VM when neither it nor O(vms[].os) is given.
+          - Time base of the hardware clock. V(local) uses the node's time zone. Changes take effect at
+            the next start.
+          - The default for a new VM is V(utc), unless O(vms[].os) selects local time.
         type: str
         choices:
           - utc
           - local
       tpm: &id014
         description:
-          - A TPM 2.0, whose keys stay with the VM. The guest gets it at its next start. It cannot be
-            taken away again, and a VM that has one takes no snapshots.
-          - With O(vms[].clone_of) a VM that has one, say V(true) for a new, empty TPM or V(false) for
-            none.
+          - Add a TPM 2.0 device, whose keys stay with the VM. The guest gets the TPM at the next start.
+            A TPM cannot be removed, and a VM with a TPM does not support snapshots.
+          - If the VM in O(vms[].clone_of) has a TPM, set V(true) to give the clone a new, empty TPM,
+            or V(false) to give it no TPM.
         type: bool
       secure_boot: &id015
         description:
-          - UEFI starts only loaders that Microsoft or Debian has signed. With and without it the firmware
-            has separate variables, boot entries among them. Changes take effect at the next start.
+          - Allow UEFI to start only boot loaders that are signed by Microsoft or Debian. The firmware
+            keeps separate variables, including boot entries, with and without secure boot. Changes take
+            effect at the next start.
         type: bool
       hyperv: &id016
         description:
-          - Hyper-V features, with which Windows runs faster and keeps its time. Changes take effect at
-            the next start.
+          - Enable Hyper-V features, which improve the performance and timekeeping of Windows. Changes
+            take effect at the next start.
         type: bool
       drivers: &id017
         description:
-          - Image in a second CD-ROM drive, as for O(vms[].cdrom), with drivers for an installer. The
-            guest never boots from it, and gets the drive at its next start. An empty string ejects it.
+          - Image with drivers for an installer, in the same format as O(vms[].cdrom). The image is inserted
+            into a second CD-ROM drive, which is added at the next start. The guest never boots from this
+            drive. An empty string ejects the image.
         type: str
       disk: &id018
         description:
-          - Size of the disk in MiB, or with a unit, as V(10GiB). Without it, as large as the image.
-          - The disk of an existing VM can grow, which a running guest sees at once. It never shrinks.
+          - Size of the root disk in MiB or with a unit, such as V(10GiB). The default is the size of
+            the image.
+          - The disk of an existing VM can grow but cannot shrink. A running guest sees the new size immediately.
         type: str
         aliases:
           - disk_mib
       nics: &id019
         description:
-          - All network interfaces, in order; those not listed are removed. A VM that runs gets, loses
-            and moves them at once, which its guest has to agree to for what it loses.
-          - Without it, a new VM has one interface on network V(user). Changing the interfaces of an existing
-            VM was added in version 0.2.0.
+          - The complete, ordered list of network interfaces. Interfaces that are not listed are removed.
+            Interfaces are added, removed and reconnected while the VM runs. Removal requires the guest's
+            cooperation.
+          - By default, a new VM has one interface on the network V(user). Changing the interfaces of
+            an existing VM was added in version 0.2.0.
         type: list
         elements: dict
         suboptions:
           network:
             description:
-              - Network to connect to. V(user) reaches out through the host and takes no connections.
-                V(nat) reaches out too, and its VMs and their host reach each other. Others are those
-                that the node's configuration names. V(nat) and others were added in version 0.2.0.
+              - Network to connect to. V(user) allows outbound connections through the host and no inbound
+                connections. V(nat) also allows connections between its VMs and their host. Other networks
+                are defined in the node's configuration. V(nat) and other networks were added in version
+                0.2.0.
             type: str
             default: user
           mac:
             description:
-              - MAC address, with colons or hyphens, that no other VM has. When not given, the one that
-                the interface at this place has, or one that is drawn.
+              - MAC address, with colons or hyphens. It must be unique in the cluster. By default, the
+                interface at this position keeps its address, and a new interface gets a random address.
             type: str
           address:
             description:
-              - IPv4 address on network V(nat), which the guest gets by DHCP and no other VM has. When
-                not given, the one that the interface has, or one that is free.
+              - IPv4 address on the network V(nat), which the guest receives by DHCP. No other VM may
+                have this address. By default, the interface keeps its address or gets a free address.
             type: str
           forwards:
             description:
-              - All TCP ports of the VM's host that lead to this interface on network V(nat) while the
-                guest is on. They move with the VM.
+              - The complete list of TCP ports that the VM's host forwards to this interface on the network
+                V(nat) while the guest is running. Port forwards migrate with the VM.
             type: list
             elements: dict
             suboptions:
               host_port:
                 description:
-                  - Port of the host, from 1024 up, that no other VM of the cluster has.
+                  - Port on the host, 1024 or higher. It must be unique in the cluster.
                 type: int
                 required: true
               guest_port:
@@ -216,39 +225,40 @@ options:
                 required: true
               host_address:
                 description:
-                  - Address at which the host listens. One that other hosts reach, such as V(0.0.0.0),
-                    takes the setting C(vm.forward_beyond_loopback) on the node.
+                  - Address on which the host listens. An address that other hosts can reach, such as
+                    V(0.0.0.0), requires the C(vm.forward_beyond_loopback) setting on the node.
                 type: str
                 default: 127.0.0.1
       description: &id020
         description:
-          - Text for people.
+          - Free-form description of the VM.
         type: str
       labels: &id021
         description:
-          - All labels of the VM; those not listed are removed. Numbers become texts.
+          - The complete set of labels. Labels that are not listed are removed. Numbers are converted
+            to strings.
         type: dict
       hostname: &id022
         description:
-          - Host name that the guest gets.
+          - Host name of the guest.
         type: str
       ssh_keys: &id023
         description:
-          - Public SSH keys that may log in as the image's default user. Each item is the text of one
-            or more keys, or the path of a file with them on the controller.
-          - This, O(vms[].password), O(vms[].packages) and O(vms[].user_data) make the VM's user-data
-            together, which cloud-init applies at the first boot. A task that gives one of them gives
-            all that the VM is to have.
-          - Lists are joined with those of O(vms[].user_data). Where both set a single value, that of
-            O(vms[].user_data) counts.
+          - Public SSH keys to authorize for the image's default user. Each item is the text of one or
+            more keys, or the path of a key file on the controller.
+          - This option, O(vms[].password), O(vms[].packages) and O(vms[].user_data) are combined into
+            the VM's user data, which cloud-init applies at the first boot. A task that sets any of these
+            options replaces the VM's entire user data.
+          - Lists are merged with the lists in O(vms[].user_data). For single values, O(vms[].user_data)
+            takes precedence.
         type: list
         elements: str
       password: &id024
         description:
-          - Password of the image's default user, or what C(openssl passwd -6) makes of it. It is hashed
-            on the controller, and neither logged nor returned.
-          - It is for the console. Whether SSH takes passwords is left to the image and to C(ssh_pwauth)
-            in O(vms[].user_data).
+          - Password of the image's default user, in plain text or hashed with C(openssl passwd -6). The
+            password is hashed on the controller, and is neither logged nor returned.
+          - The password is intended for the console. Whether SSH accepts passwords depends on the image
+            and on C(ssh_pwauth) in O(vms[].user_data).
         type: str
       packages: &id025
         description:
@@ -257,30 +267,34 @@ options:
         elements: str
       user_data: &id026
         description:
-          - Cloud-init user data, a C(#cloud-config) text or a script. Applied at the first boot.
-          - A mapping is taken too, and becomes YAML that begins with C(#cloud-config). One with the key
-            C(ignition) becomes JSON.
-          - It may hold secrets, so it is neither logged nor returned. The cluster keeps it encrypted
-            and compares it by a fingerprint under a key of its own.
-          - Since version 0.6.0 it can change on an existing VM. Cloud-init reads it at a first boot alone,
-            which in a guest that has booted is the next one after C(cloud-init clean).
-          - The task warns of what cloud-init could not read, and names the line.
+          - Cloud-init user data, either a C(#cloud-config) document or a script. Applied at the first
+            boot.
+          - A mapping is converted to YAML that begins with C(#cloud-config). A mapping with the key C(ignition)
+            is converted to JSON.
+          - User data may contain secrets, so it is neither logged nor returned. The cluster stores it
+            encrypted and compares it by a keyed fingerprint.
+          - Since version 0.6.0, the user data of an existing VM can be changed. Cloud-init reads user
+            data only at a first boot. In a guest that has already booted, run C(cloud-init clean) and
+            reboot.
+          - If cloud-init would be unable to parse the user data, the task prints a warning with the line
+            number.
         type: str
       network_config: &id027
         description:
-          - Cloud-init network configuration, version 1 or 2, as a text or a mapping.
-          - Without it, all cards of a VM with several ask for their address by DHCP, and a single one
-            is left to the image.
-          - A clone gets that of the VM that it is a copy of, with the MAC addresses of its own cards.
+          - Cloud-init network configuration, version 1 or 2, as a string or a mapping.
+          - By default, a VM with several interfaces uses DHCP on all of them, and a VM with one interface
+            uses the image's configuration.
+          - A clone inherits the configuration of its source VM, updated with the clone's MAC addresses.
         type: str
       disks: &id028
         description:
-          - Volumes to attach as further disks, all of them; one that is not listed is detached and kept.
-            An empty list detaches all. A running guest gets and loses them at once, if it lets go.
+          - The complete list of volumes to attach as additional disks. Volumes that are not listed are
+            detached but not deleted. An empty list detaches all volumes. Volumes are attached and detached
+            while the guest runs. Detaching requires that the guest releases the volume.
           - With O(wait) the task waits until detached volumes are free, and warns if the guest still
             holds one after O(wait_timeout). Use O(vms[].wait_for=detached) to fail instead.
-          - The guest finds a volume as C(/dev/disk/by-id/virtio-NAME), with the first 20 characters of
-            its name.
+          - In the guest, a volume appears as C(/dev/disk/by-id/virtio-NAME), where NAME is the first
+            20 characters of the volume's name.
         type: list
         elements: dict
         suboptions:
@@ -291,24 +305,24 @@ options:
             required: true
           size:
             description:
-              - Size in MiB, or with a unit, as V(10GiB). Needed for a volume that does not exist yet,
-                which is then made. An existing one grows to it.
+              - Size in MiB or with a unit, such as V(10GiB). Required to create a volume that does not
+                exist yet. An existing volume grows to this size.
             type: str
           read_only:
             description:
-              - Whether the guest may only read. A change takes effect at its next start.
+              - Attach the volume read-only. Changes take effect at the next start.
             type: bool
             default: false
       cdrom: &id029
         description:
-          - Image in the CD-ROM drive, as V(name:version), a raw one (an ISO file). An empty text ejects
-            it.
-          - The guest boots from it where its root disk does not boot.
+          - Raw image (an ISO file) in the CD-ROM drive, in the form V(name:version). An empty string
+            ejects the image.
+          - The guest boots from the CD-ROM if the root disk is not bootable.
         type: str
       autostart: &id030
         description:
-          - Whether the VM starts when its host has booted. V(previous) means, if it was on before.
-          - The cluster makes it V(previous) for a new VM when it is not given.
+          - Whether the VM starts when its host boots. V(previous) starts the VM if it was running before.
+          - The default for a new VM is V(previous).
         type: str
         choices:
           - previous
@@ -316,77 +330,78 @@ options:
           - never
       autostart_order: &id031
         description:
-          - When the host has booted, VMs with a lower number start first, and those with the same one
-            together.
-          - The cluster makes it V(0) for a new VM when it is not given.
+          - Start order when the host boots. VMs with a lower number start first, and VMs with the same
+            number start together.
+          - The default for a new VM is V(0).
         type: int
       autostart_delay: &id032
         description:
-          - When the host has booted, VMs with a higher O(vms[].autostart_order) wait so many seconds
-            after this one has started.
-          - The cluster makes it V(0) for a new VM when it is not given.
+          - When the host boots, VMs with a higher O(vms[].autostart_order) wait this many seconds after
+            this VM has started.
+          - The default for a new VM is V(0).
         type: int
       placement: &id033
         description:
-          - On which nodes the VM may be, whole, as it replaces what was said before. A change moves nobody.
-          - Groups are names that VMs of one tenant share.
+          - Affinity, anti-affinity and node label rules. The value replaces all existing rules of the
+            VM. Changing the rules does not migrate any VM.
+          - A group is a name that VMs of the same tenant share.
         type: dict
         suboptions:
           apart:
             description:
-              - VMs that name the same group here are on different nodes.
+              - Anti-affinity groups. VMs in the same group must be on different nodes.
             type: list
             elements: str
             default: []
           together:
             description:
-              - VMs that name the same group here are on one node.
+              - Affinity groups. VMs in the same group must be on the same node.
             type: list
             elements: str
             default: []
           prefer_apart:
             description:
-              - As O(vms[].placement.apart), where that can be.
+              - Like O(vms[].placement.apart), but a preference instead of a requirement.
             type: list
             elements: str
             default: []
           prefer_together:
             description:
-              - As O(vms[].placement.together), where that can be.
+              - Like O(vms[].placement.together), but a preference instead of a requirement.
             type: list
             elements: str
             default: []
           node_labels:
             description:
-              - Labels that the node has to have.
+              - Labels that the node must have.
             type: dict
             default: {}
       protect: &id034
         description:
-          - Other nodes keep copies of the VM's disks, from which it can be recovered when its own node
-            is lost. They are in other zones where there are any.
-          - It can change while the VM runs. The task does not wait for the first copy; C(status.protection)
-            of RV(blixard.core.blixard_vm#module:vm) says how far that is.
+          - Replicate the VM's disks to other nodes, so that the VM can fail over if its node is lost.
+            Replicas are placed in other zones if possible.
+          - Replication can be changed while the VM runs. The task does not wait for the first replica.
+            C(status.protection) in RV(blixard.core.blixard_vm#module:vm) shows the progress.
         type: dict
         version_added: 0.10.0
         suboptions:
           copies:
             description:
-              - How many nodes keep one, V(3) at most. V(0) removes them.
+              - Number of replicas, at most V(3). V(0) removes all replicas.
             type: int
             default: 1
           every:
             description:
-              - How often they get what has changed, such as V(30s) or V(5m). So much of the guest's work
-                can be lost.
+              - Replication interval, such as V(30s) or V(5m). A failover can lose the writes of this
+                interval (RPO).
             type: str
             default: 1m
       quiesce_replicas: &id035
         description:
-          - Whether the guest agent freezes the file systems each time a replica is renewed. V(auto) freezes
-            them if the agent answers, and pauses after a slow or failed freeze. With V(never), replicas
-            are crash-consistent.
-          - A new VM's default is V(never).
+          - Whether the guest agent freezes the file systems for each replica update. V(auto) freezes
+            them if the guest agent responds, and backs off after a slow or failed freeze. With V(never),
+            replicas are crash-consistent.
+          - The default for a new VM is V(never).
         type: str
         choices:
           - auto
@@ -395,7 +410,7 @@ options:
       quiesce_backups: &id036
         description:
           - Whether the guest agent freezes the file systems for a backup, as for O(vms[].quiesce_replicas).
-          - A new VM's default is V(auto).
+          - The default for a new VM is V(auto).
         type: str
         choices:
           - auto
@@ -403,19 +418,20 @@ options:
         version_added: 0.11.0
       force: &id037
         description:
-          - Power off without asking the guest, for O(vms[].state=stopped), O(vms[].state=restarted) and
-            O(vms[].state=absent).
+          - Power off without a graceful shutdown. Applies to O(vms[].state=stopped), O(vms[].state=restarted)
+            and O(vms[].state=absent).
           - The default is V(false).
         type: bool
       stop_timeout: &id038
         description:
-          - Seconds that the guest has to power off before it is forced. The node decides when not given.
+          - Seconds to wait for a graceful shutdown before the guest is powered off. The default is set
+            by the node.
         type: int
       wait_for: &id039
         description:
-          - What to wait for beyond O(vms[].state). V(address) is an IP address, V(console) needs O(vms[].wait_for_console),
-            V(defined) means that the node has made the VM, V(agent) that the guest's qemu-guest-agent
-            is connected.
+          - Conditions to wait for in addition to O(vms[].state). V(address) means that the VM has an
+            IP address. V(console) requires O(vms[].wait_for_console). V(defined) means that the node
+            has created the domain. V(agent) means that qemu-guest-agent is connected.
           - V(detached) means that the guest has released all volumes removed from O(vms[].disks). Added
             in version 0.9.0.
         type: list
@@ -436,29 +452,31 @@ options:
         type: str
       node: &id041
         description:
-          - Node that is the VM's home. A new VM is made there, an existing one moves there, and returns
-            after the node was emptied. Its image is fetched there if need be.
-          - While the home takes no VMs, does not answer, or the VM is being moved by others, it stays
-            where it is. The task is C(ok) then, and RV(blixard.core.blixard_vm#module:away) says why.
-          - V(*) has it forget its home. Without this option the home stays as it is, and a new VM goes
-            where it fits.
-          - Clusters older than 0.8.0 refuse a VM that exists on another node.
+          - The VM's home node. A new VM is created on this node, and an existing VM is migrated to it.
+            The VM returns to its home node after a drain. The image is transferred to the node if necessary.
+          - The VM stays on its current node while the home node is cordoned or unreachable, or while
+            another operation is migrating the VM. The task then reports C(ok), and RV(blixard.core.blixard_vm#module:away)
+            gives the reason.
+          - V(*) clears the home node. If this option is omitted, the home node is not changed and a new
+            VM is placed automatically.
+          - Clusters older than 0.8.0 reject the task if the VM exists on another node.
         type: str
       clone_of: &id042
         description:
-          - Name of a VM. Where O(vms[].name) does not exist, it is made like that VM, with copies of
-            its disks and an identity of its own. The other options say what is to differ. They cannot
-            say another image, nor a smaller disk.
-          - A guest that runs goes on, and its disks are copied as they were at one moment. One that is
-            off cannot start until they are. A long copy needs a longer O(wait_timeout).
-          - The copy of volume V(data) for VM V(web2) is V(data-web2), that of V(web1-data) of VM V(web1)
-            is V(web2-data). With O(vms[].disks), only the copies that it names are made.
-          - Clusters older than 0.9.0 clone only a VM that is off and has neither volumes nor snapshots.
-          - Where O(vms[].name) exists, this option says nothing.
+          - Name of a VM to clone. If O(vms[].name) does not exist, it is created with the settings of
+            the source VM, copies of its disks and a new identity. Other options override the source's
+            settings, but cannot select another image or a smaller disk.
+          - A running source keeps running, and its disks are copied as of a single point in time. A stopped
+            source cannot start until the copy is complete. Increase O(wait_timeout) for large disks.
+          - Volumes are named after the clone. For the clone V(web2) of V(web1), the volume V(data) is
+            copied to V(data-web2), and V(web1-data) to V(web2-data). With O(vms[].disks), only the listed
+            copies are created.
+          - Clusters older than 0.9.0 can clone only a stopped VM that has neither volumes nor snapshots.
+          - This option is ignored if O(vms[].name) exists.
         type: str
       from_snapshot: &id043
         description:
-          - Name of the snapshot of O(vms[].clone_of) whose disks the clone gets.
+          - Clone the disks from this snapshot of O(vms[].clone_of).
         type: str
   defaults:
     suboptions:

@@ -12,7 +12,7 @@ class FilterModule:
 
     def filters(self):
         return {
-            "rolling_turns": _rolling.turns,
+            "rolling_turns": _rolling.batches,
             "rolling_forecast": _rolling.forecast,
             "rolling_table": _rolling.table,
         }

@@ -214,10 +214,14 @@ from ansible.plugins.inventory import BaseInventoryPlugin, Cacheable, Constructa
 from ansible_collections.blixard.core.plugins.module_utils import _nodes, _vm
 from ansible_collections.blixard.core.plugins.module_utils._client import client_for
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._text import counted
-from ansible_collections.blixard.core.plugins.plugin_utils._api_options import AWAY, api_params
-from ansible_collections.blixard.core.plugins.plugin_utils._inventory_file import beside, refuse_unknown, templated
-from ansible_collections.blixard.core.plugins.plugin_utils._texts import plain
+from ansible_collections.blixard.core.plugins.module_utils._text import format_count
+from ansible_collections.blixard.core.plugins.plugin_utils._api_options import UNREACHABLE_CODES, api_params
+from ansible_collections.blixard.core.plugins.plugin_utils._inventory_file import (
+    resolve_path,
+    reject_unknown,
+    render_templates,
+)
+from ansible_collections.blixard.core.plugins.plugin_utils._string_coercion import untagged
 
 NODES_GROUP = "blixard"
 VMS_GROUP = "blixard_vms"
@@ -242,27 +246,27 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         self._read_config_data(path)
         params = api_params(self.get_options())
         try:
-            seen = self._cached(params, refresh=not cache) if self.get_option("cache") else self._ask(params)
+            seen = self._fetch_cached(params, refresh=not cache) if self.get_option("cache") else self._fetch(params)
         except ApiError as error:
             raise AnsibleParserError(f"blixard: {error}") from None
         # Without nodes the VMs stay in `ungrouped`, as playbooks for earlier versions expect.
         group = inventory.add_group(VMS_GROUP) if seen["nodes"] else None
         for node in seen["nodes"]:
             self._add_node(node)
-        self._add_vms(self._filtered(seen["vms"]), group)
+        self._add_vms(self._apply_filters(seen["vms"]), group)
 
     def set_options(self, task_keys: Any = None, var_options: Any = None, direct: Any = None) -> None:
         """Render templates first. Otherwise Ansible would reject a template as a number, or split it at commas."""
         self.templar.available_variables = var_options or {}
-        self._written = written = templated(direct or {}, self.templar.template)
+        self._file_options = written = render_templates(direct or {}, self.templar.template)
         super().set_options(task_keys, var_options, written)
-        refuse_unknown(direct or {}, self.option_definitions, self._source)
+        reject_unknown(direct or {}, self.option_definitions, self._source)
         in_files = self.get_option("cache_plugin").rpartition(".")[2] in FILE_CACHES
         for name in ("ca_file", "cache_connection") if in_files else ("ca_file",):
             if name in written:
-                self.set_option(name, beside(self._source, self.get_option(name)))
+                self.set_option(name, resolve_path(self._source, self.get_option(name)))
 
-    def _ask(self, params: dict[str, Any]) -> dict[str, Any]:
+    def _fetch(self, params: dict[str, Any]) -> dict[str, Any]:
         client, include = client_for(params), self.get_option("include")
         seen = {"at": time.time(), "vms": [], "nodes": []}
         try:
@@ -275,7 +279,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
             client.close()  # otherwise every forked worker would inherit the connection
         return seen
 
-    def _cached(self, params: dict[str, Any], *, refresh: bool) -> dict[str, Any]:
+    def _fetch_cached(self, params: dict[str, Any], *, refresh: bool) -> dict[str, Any]:
         fresh_seconds = self.get_option("cache_timeout")
         if fresh_seconds:
             # The cache plugin must keep an entry for as long as it may be used as a stale fallback.
@@ -287,12 +291,13 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         if kept and (not fresh_seconds or 0 <= age <= fresh_seconds):
             return kept
         try:
-            self._cache[key] = seen = self._ask(params)
+            self._cache[key] = seen = self._fetch(params)
         except ApiError as error:
-            if not kept or error.code not in AWAY:
+            if not kept or error.code not in UNREACHABLE_CODES:
                 raise
             self.display.warning(
-                f"blixard: using the cached inventory, {timedelta(seconds=round(age))} old, because the cluster is unreachable: {error}"
+                f"blixard: using the cached inventory, {timedelta(seconds=round(age))} old, "
+                f"because the cluster is unreachable: {error}"
             )
             return kept
         return seen
@@ -307,23 +312,23 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         name = node["name"]
         earlier = self.inventory.hosts.get(name)
         if earlier and "blixard" in earlier.vars:  # a VM from an earlier source, whose address the node would inherit
-            self._leave_out(earlier.vars["blixard"], "a node has the same name")
+            self._warn_omitted(earlier.vars["blixard"], "a node has the same name")
             self.inventory.remove_host(earlier)
         self.inventory.add_host(name, self.inventory.add_group(NODES_GROUP))
         variables = {"blixard_node": node}
         host = node["member"]["address"].rpartition(":")[0].strip("[]") if node["member"] else ""
         if host and "ansible_host" not in self.inventory.get_host(name).vars:
             variables["ansible_host"] = host
-        self._describe(name, variables, "node_")
+        self._set_host_variables(name, variables, "node_")
 
-    def _filtered(self, vms: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    def _apply_filters(self, vms: list[dict[str, Any]]) -> list[dict[str, Any]]:
         """Return the VMs that meet all conditions of the `filters` option."""
         for condition in self.get_option("filters"):
             results = [(vm, self._evaluate("filters", condition, vm)) for vm in vms]
             if any(not isinstance(result, (bool, type(None))) for vm, result in results):
                 raise AnsibleParserError(f"blixard: filters: the result of {condition} is not true or false")
             if undefined := [vm["spec"]["name"] for vm, result in results if result is None]:
-                problem = f"blixard: filters: {condition} is undefined for {counted(len(undefined), 'VM')}"
+                problem = f"blixard: filters: {condition} is undefined for {format_count(len(undefined), 'VM')}"
                 problem += f", such as {undefined[0]}"
                 if self.get_option("strict"):
                     raise AnsibleParserError(problem)
@@ -345,7 +350,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         if not expressions:
             return vm["spec"]["name"]
         results = (self._evaluate("hostnames", expression, vm) for expression in expressions)
-        return next((plain(str(result)) for result in results if result not in (None, "")), "")
+        return next((untagged(str(result)) for result in results if result not in (None, "")), "")
 
     def _add_vms(self, vms: list[dict[str, Any]], group: str | None) -> None:
         """Add each VM whose host name does not collide with another name in Ansible.
@@ -359,15 +364,15 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         earlier, added = set(self.inventory.hosts), {}
         for name, vm in named:
             if problem := self._name_problem(name, reserved):
-                self._leave_out(vm, problem)
+                self._warn_omitted(vm, problem)
             elif owners[name] is not vm:
-                self._leave_out(vm, f"VM {owners[name]['spec']['name']} has the same host name")
+                self._warn_omitted(vm, f"VM {owners[name]['spec']['name']} has the same host name")
             else:
                 self._add_vm(name, vm, group)
                 added[name] = vm
         # A keyed group can appear after the host that has its name.
         for name in sorted(added.keys() & self.inventory.groups.keys() - earlier):
-            self._leave_out(added[name], f"a group has the name {name}")
+            self._warn_omitted(added[name], f"a group has the name {name}")
             self.inventory.remove_host(self.inventory.hosts[name])
 
     def _name_problem(self, name: str, reserved: set[str]) -> str:
@@ -382,7 +387,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
             return "a node has the same name"
         return ""
 
-    def _leave_out(self, vm: dict[str, Any], reason: str) -> None:
+    def _warn_omitted(self, vm: dict[str, Any], reason: str) -> None:
         self.display.warning(
             f"blixard: VM {vm['spec']['name']} is left out: {reason}. Rename the VM, or set the option hostnames"
         )
@@ -399,11 +404,11 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
             variables["ansible_connection"] = "blixard.core.guest"
             # Pass on only options from the inventory file, not from the environment: AWX gives each job its own CA
             # file.
-            for option in self._written.keys() & {"endpoint", "ca_file"}:
+            for option in self._file_options.keys() & {"endpoint", "ca_file"}:
                 variables[f"ansible_blixard_{option}"] = self.get_option(option)
-        self._describe(name, variables, "")
+        self._set_host_variables(name, variables, "")
 
-    def _describe(self, name: str, variables: dict[str, Any], prefix: str) -> None:
+    def _set_host_variables(self, name: str, variables: dict[str, Any], prefix: str) -> None:
         """Set a host's variables, then apply the `compose`, `groups` and `keyed_groups` options with `prefix`."""
         variables = _no_templates(variables)
         for variable, value in variables.items():

@@ -103,7 +103,7 @@ from ansible.errors import AnsibleLookupError
 from ansible.plugins.lookup import LookupBase
 from ansible_collections.blixard.core.plugins.module_utils._client import Client, client_for
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._text import text_map
+from ansible_collections.blixard.core.plugins.module_utils._text import string_map
 from ansible_collections.blixard.core.plugins.plugin_utils._api_options import api_params
 
 LISTS = {
@@ -137,7 +137,7 @@ class LookupModule(LookupBase):
 
     def _look_up(self, term: str) -> list[dict[str, Any]]:
         given = {name: self.get_option(name) for name in FILTERS}
-        given["labels"] = text_map("labels", given["labels"])
+        given["labels"] = string_map("labels", given["labels"])
         filters = {name: value for name, value in given.items() if value}
         for name in filters:
             if term not in FILTERS[name]:

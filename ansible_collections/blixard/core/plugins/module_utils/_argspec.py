@@ -27,7 +27,7 @@ def _from_environment(variable):
     raise AnsibleFallbackNotFound
 
 
-def _variable(option):
+def _env_fallback(option):
     """Return the environment fallback of a connection option."""
     return (_from_environment, [CONNECTION_ENV[option]])
 
@@ -39,11 +39,11 @@ def _with_connection(**options):
             "type": "list",
             "elements": "str",
             "default": [DEFAULT_ENDPOINT],
-            "fallback": _variable("endpoint"),
+            "fallback": _env_fallback("endpoint"),
         },
-        token={"type": "str", "no_log": True, "fallback": _variable("token")},
-        ca_file={"type": "path", "fallback": _variable("ca_file")},
-        caller={"type": "str", "fallback": _variable("caller")},
+        token={"type": "str", "no_log": True, "fallback": _env_fallback("token")},
+        ca_file={"type": "path", "fallback": _env_fallback("ca_file")},
+        caller={"type": "str", "fallback": _env_fallback("caller")},
         timeout={"type": "float", "default": 30.0},
         retries={"type": "int", "default": 5},
         transport={
@@ -394,15 +394,15 @@ CLUSTER = {
 }
 
 _DEST = {"dest": {"type": "path", "required": True}, "force": {"type": "bool", "default": True}}
-_WAITING = {"wait": {"type": "bool", "default": True}, "wait_timeout": {"type": "float", "default": 300.0}}
-_ARRIVING = {
+_WAIT_OPTIONS = {"wait": {"type": "bool", "default": True}, "wait_timeout": {"type": "float", "default": 300.0}}
+_NEW_VM_OPTIONS = {
     "tenant": {"type": "str"},
     "vcpus": {"type": "int"},
     "memory": {"type": "str"},
     "disk": {"type": "str"},
     "networks": {"type": "list", "elements": "str"},
     "start": {"type": "bool", "default": False},
-    **_WAITING,
+    **_WAIT_OPTIONS,
 }
 
 CLUSTER_BACKUP = {"argument_spec": _with_connection(**_DEST)}
@@ -418,7 +418,7 @@ VM_IMPORT = {
         name={"type": "str", "required": True},
         path={"type": "path", "required": True},
         root_disk={"type": "str"},
-        **_ARRIVING,
+        **_NEW_VM_OPTIONS,
     )
 }
 
@@ -427,7 +427,7 @@ VM_ADOPT = {
         domain={"type": "str", "required": True},
         name={"type": "str"},
         state={"type": "str", "choices": ["adopted", "discarded"], "default": "adopted"},
-        **_ARRIVING,
+        **_NEW_VM_OPTIONS,
     ),
     "required_if": [("state", "adopted", ("name",))],
 }
@@ -461,7 +461,7 @@ MEMBER = {
         role={"type": "str", "choices": ["voter", "learner", "agent"]},
         leader={"type": "bool", "default": False},
         data_lost={"type": "bool", "default": False},
-        **_WAITING,
+        **_WAIT_OPTIONS,
     )
 }
 
@@ -470,7 +470,7 @@ OPERATION = {
         id={"type": "str", "required": True},
         state={"type": "str", "choices": ["cancelled", "resolved"], "required": True},
         host_is_off={"type": "bool", "default": False},
-        **_WAITING,
+        **_WAIT_OPTIONS,
     )
 }
 
@@ -482,7 +482,7 @@ VM_RECOVER = {
         node={"type": "str"},
         host_is_off={"type": "bool", "default": False},
         force={"type": "bool", "default": False},
-        **_WAITING,
+        **_WAIT_OPTIONS,
     ),
     "mutually_exclusive": [("name", "all")],
     "required_one_of": [("name", "all")],
@@ -493,7 +493,7 @@ CLUSTER_INFO = {"argument_spec": _with_connection()}
 NETWORK_INFO = {"argument_spec": _with_connection(name={"type": "str"}, node={"type": "str"})}
 
 _STORE = {"store": {"type": "str"}, "node": {"type": "str"}}
-_SOME_VMS = {"labels": {"type": "dict"}, "all": {"type": "bool"}}
+_VM_SELECTORS = {"labels": {"type": "dict"}, "all": {"type": "bool"}}
 
 BACKUP = {
     "argument_spec": _with_connection(
@@ -516,10 +516,10 @@ BACKUP = {
         disk={"type": "str"},
         new_labels={"type": "dict"},
         drop_labels={"type": "list", "elements": "str"},
-        **{option: _ARRIVING[option] for option in ("networks", "tenant", "start")},
-        **_SOME_VMS,
+        **{option: _NEW_VM_OPTIONS[option] for option in ("networks", "tenant", "start")},
+        **_VM_SELECTORS,
         **_STORE,
-        **_WAITING,
+        **_WAIT_OPTIONS,
     ),
     "mutually_exclusive": [("name", "labels", "all")],
     "required_if": [
@@ -559,7 +559,7 @@ BACKUP_SCHEDULE = {
         },
         paused={"type": "bool"},
         tenant={"type": "str"},
-        **_SOME_VMS,
+        **_VM_SELECTORS,
         **_STORE,
     )
 }

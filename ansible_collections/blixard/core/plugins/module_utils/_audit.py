@@ -11,10 +11,10 @@ from collections import deque
 from typing import Iterator
 
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, naming
-from ansible_collections.blixard.core.plugins.module_utils._text import counted, seconds
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
+from ansible_collections.blixard.core.plugins.module_utils._text import format_count, seconds
 
-SILENCE_SECONDS = 300.0
+IDLE_TIMEOUT_SECONDS = 300.0
 """Idle timeout. A node may read its entire log before the first record matches."""
 
 
@@ -42,16 +42,20 @@ def info(client: Client, params: dict) -> dict:
                 unread.append(item["event"]["resource"].partition("/")[2])
         return {"changed": False, "events": list(events), "matched": matched, "unread_nodes": unread}
 
-    with naming({"principal": "who", "since_ms": "since", "until_ms": "until"}):
-        result = client.stream("AuditService/ListAuditEvents", request, collect, SILENCE_SECONDS)
-    result["msg"] = counted(result["matched"], "record")
+    with map_error_fields({"principal": "who", "since_ms": "since", "until_ms": "until"}):
+        result = client.stream("AuditService/ListAuditEvents", request, collect, IDLE_TIMEOUT_SECONDS)
+    result["msg"] = format_count(result["matched"], "record")
     if result["matched"] > params["limit"]:
         result["msg"] += f", of which the newest {params['limit']} are returned"
-    result["warnings"] = [f"node {node} did not respond, so the calls that it denied are missing" for node in result["unread_nodes"]]
+    result["warnings"] = [
+        f"node {node} did not respond, so the calls that it denied are missing" for node in result["unread_nodes"]
+    ]
     if params["verify"]:
-        result["chains"] = client.call("AuditService/VerifyAudit", {}, max(client.timeout, SILENCE_SECONDS))["chains"]
+        result["chains"] = client.call("AuditService/VerifyAudit", {}, max(client.timeout, IDLE_TIMEOUT_SECONDS))[
+            "chains"
+        ]
         for chain in result["chains"]:
             if chain["problem"]:
                 message = f"audit log verification failed: {chain['name']}: {chain['problem']}"
-                raise ApiError("failed_precondition", message).after(result)
+                raise ApiError("failed_precondition", message).with_partial(result)
     return result

@@ -10,19 +10,19 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import Iterable
 
-from ansible_collections.blixard.core.plugins.module_utils._change import change, diff
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result, diff
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, naming
-from ansible_collections.blixard.core.plugins.module_utils._text import binary_size, counted, seconds, text_map
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
+from ansible_collections.blixard.core.plugins.module_utils._text import binary_size, format_count, seconds, string_map
 from ansible_collections.blixard.core.plugins.module_utils._vm import find, wait_until
 
-SILENCE_SECONDS = 3600.0
+IDLE_TIMEOUT_SECONDS = 3600.0
 """Idle timeout. A node sends nothing while a backup is queued, or while it scans a store for unused data."""
-NODES_AT_ONCE = 8
-CLOCKS_DIFFER_MS = 300_000
+MAX_PARALLEL_NODES = 8
+CLOCK_SKEW_MS = 300_000
 """Tolerated clock skew. A backup dated further in the future has an unknown age."""
 
-_OF_STATE = {
+_OPTIONS_BY_STATE = {
     "present": ("name", "labels", "all", "max_age", "full"),
     "absent": ("name", "backup", "node"),
     "verified": ("name", "backup", "all", "node"),
@@ -42,7 +42,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     :raises ApiError: if an option is invalid or an API call fails.
     """
     state = params["state"]
-    for option in sorted(set().union(*_OF_STATE.values()) - set(_OF_STATE[state])):
+    for option in sorted(set().union(*_OPTIONS_BY_STATE.values()) - set(_OPTIONS_BY_STATE[state])):
         if params[option]:
             raise ApiError("invalid_argument", f"has no effect with state={state}", field=option)
     steps = {
@@ -53,13 +53,13 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         "disk_restored": _restore_disk,
         "initialized": _init,
     }
-    with naming({"backups": "backup", "spec.name": "new_name", "power": "start", "volume": "new_volume"}):
+    with map_error_fields({"backups": "backup", "spec.name": "new_name", "power": "start", "volume": "new_volume"}):
         try:
             return steps[state](client, params, check_mode)
         except ApiError as error:
             if not check_mode or not _an_earlier_task_may_fix(client, params, error):
                 raise
-            return _assumed(params, error.for_task())
+            return _assumed_result(params, error.task_message())
 
 
 def _an_earlier_task_may_fix(client: Client, params: dict, error: ApiError) -> bool:
@@ -70,18 +70,18 @@ def _an_earlier_task_may_fix(client: Client, params: dict, error: ApiError) -> b
         return error.code in ("not_found", "failed_precondition")
     if error.field != "store":
         return False
-    stores = [store for store in _stores(client, params) if (params["store"] or store["name"]) == store["name"]]
+    stores = [store for store in _list_stores(client, params) if (params["store"] or store["name"]) == store["name"]]
     return len(stores) == 1 and not stores[0]["id"]
 
 
-def _assumed(params: dict, missing: str) -> dict:
+def _assumed_result(params: dict, missing: str) -> dict:
     """Return the check mode result of a task whose VM, backup or store does not exist yet."""
     selected = params["name"] or ",".join(f"{key}={value}" for key, value in (params["labels"] or {}).items()) or "all"
     result = {"warnings": [f"{missing}. Check mode assumes that an earlier task creates it"]}
     if params["state"] == "verified":
         return dict(result, changed=False, backups=[], failures={}, msg="no backup to verify yet")
     if params["state"] == "present":
-        shown = diff("backups", None, lines([{"name": selected, "id": "(new backup)"}]))
+        shown = diff("backups", None, format_backups([{"name": selected, "id": "(new backup)"}]))
         taken = [params["name"]] if params["name"] else []
         msg = f"backups of {selected} would be taken"
         return dict(result, changed=True, backups=[], taken=taken, failures={}, diff=shown, msg=msg)
@@ -95,11 +95,11 @@ def info(client: Client, params: dict) -> dict:
     """Return the lists selected by `include`."""
     result: dict = {"changed": False}
     if "backups" in params["include"]:
-        request = dict(_place(params), name=params["name"] or "", tenant=params["tenant"] or "")
+        request = dict(_store_fields(params), name=params["name"] or "", tenant=params["tenant"] or "")
         reply = client.call("VmService/ListVmBackups", request)
         result.update(backups=reply["backups"], default_backup=_default_backup(reply), warnings=reply["warnings"])
     if "stores" in params["include"]:
-        result["stores"] = [store for store in _stores(client, params) if params["store"] in (None, store["name"])]
+        result["stores"] = [store for store in _list_stores(client, params) if params["store"] in (None, store["name"])]
     if "schedules" in params["include"]:
         reply = client.call("BackupScheduleService/ListBackupSchedules", {"tenant": params["tenant"] or ""})
         result["schedules"] = [
@@ -108,7 +108,7 @@ def info(client: Client, params: dict) -> dict:
             if params["store"] in (None, schedule["spec"]["store"])
             and (not params["name"] or any(vm["name"] == params["name"] for vm in schedule["vms"]))
         ]
-    return dict(result, msg=", ".join(counted(len(result[kind]), kind[:-1]) for kind in params["include"]))
+    return dict(result, msg=", ".join(format_count(len(result[kind]), kind[:-1]) for kind in params["include"]))
 
 
 def _default_backup(listing: dict) -> str:
@@ -116,55 +116,55 @@ def _default_backup(listing: dict) -> str:
     return listing.get("default_backup", listing["backups"][-1]["id"] if listing["backups"] else "")
 
 
-def lines(backups: Iterable[dict]) -> str:
+def format_backups(backups: Iterable[dict]) -> str:
     """Format backups for a diff, one per line."""
     return "".join(f"{backup['name']}: {backup['id']}\n" for backup in backups)
 
 
 def _take(client: Client, params: dict, check_mode: bool) -> dict:
-    vms = _chosen(client, params)
+    vms = _select_vms(client, params)
     if check_mode and not vms:
-        return _assumed(params, "no VM matches")
-    outcomes = _node_by_node(client, params, vms, check_mode)
+        return _assumed_result(params, "no VM matches")
+    outcomes = _back_up_per_node(client, params, vms, check_mode)
     failed = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, ApiError)}
     done = {name: outcome for name, outcome in outcomes.items() if name not in failed}
     taken = [name for name, outcome in done.items() if outcome["new"]]
     before = [outcome["backup"] for outcome in done.values() if not outcome["new"]]
     after = [outcome["backup"] or {"name": name, "id": "(new backup)"} for name, outcome in done.items()]
-    msg = f"{counted(len(taken), 'backup')} {'would be taken' if check_mode else 'taken'}"
+    msg = f"{format_count(len(taken), 'backup')} {'would be taken' if check_mode else 'taken'}"
     result = {
         "changed": bool(taken),
         "backups": [outcome["backup"] for outcome in done.values() if outcome["backup"]],
         "taken": taken,
-        "failures": {name: error.for_task() for name, error in failed.items()},
-        "diff": diff("backups", lines(before), lines(after)),
+        "failures": {name: error.task_message() for name, error in failed.items()},
+        "diff": diff("backups", format_backups(before), format_backups(after)),
         "msg": msg + (f", {len(before)} recent enough" if before else ""),
         "warnings": [f"{name}: {text}" for name, outcome in done.items() for text in outcome["warnings"]],
     }
     if not vms:
         result["warnings"].append("no VM matches, so nothing is backed up")
     if check_mode and failed and all(_an_earlier_task_may_fix(client, params, error) for error in failed.values()):
-        return _assumed(params, next(iter(failed.values())).for_task())
+        return _assumed_result(params, next(iter(failed.values())).task_message())
     if len(vms) > 1 and failed:
         reasons = "; ".join(f"{name}: {text}" for name, text in result["failures"].items())
         first = next(iter(failed.values()))
         message = f"the backup of {len(failed)} of {len(vms)} VMs failed. {reasons}"
-        raise ApiError(first.code, message, reason=first.reason).after(result)
+        raise ApiError(first.code, message, reason=first.reason).with_partial(result)
     for error in failed.values():
-        raise error.after(result)
+        raise error.with_partial(result)
     return result
 
 
-def _chosen(client: Client, params: dict) -> list:
+def _select_vms(client: Client, params: dict) -> list:
     if params["name"]:
         return [client.call("VmService/GetVmStatus", {"name": params["name"]})["vm"]]
     if not params["labels"] and not params["all"]:
         raise ApiError("invalid_argument", "select the VMs with name, labels or all", field="name")
-    vms = client.call("VmService/ListVms", {"labels": text_map("labels", params["labels"])})["vms"]
+    vms = client.call("VmService/ListVms", {"labels": string_map("labels", params["labels"])})["vms"]
     return [vm for vm in vms if vm["status"]["state"] != "deleting"]
 
 
-def _node_by_node(client: Client, params: dict, vms: list, check_mode: bool) -> dict:
+def _back_up_per_node(client: Client, params: dict, vms: list, check_mode: bool) -> dict:
     """Back up the VMs and return each result or error by VM name.
 
     Each node takes one backup at a time. A failure does not stop the other backups.
@@ -172,7 +172,7 @@ def _node_by_node(client: Client, params: dict, vms: list, check_mode: bool) -> 
     fresh = None
     if params["max_age"] is not None:
         now_ms = client.call("ClusterService/HealthCheck", {})["now_ms"]  # backup times use the cluster's clock
-        fresh = range(now_ms - seconds("max_age", params["max_age"]) * 1000, now_ms + CLOCKS_DIFFER_MS)
+        fresh = range(now_ms - seconds("max_age", params["max_age"]) * 1000, now_ms + CLOCK_SKEW_MS)
     outcomes = dict.fromkeys(vm["spec"]["name"] for vm in vms)
 
     def work(node: str) -> None:
@@ -183,7 +183,7 @@ def _node_by_node(client: Client, params: dict, vms: list, check_mode: bool) -> 
                 except ApiError as error:
                     outcomes[vm["spec"]["name"]] = error
 
-    with ThreadPoolExecutor(NODES_AT_ONCE) as pool:
+    with ThreadPoolExecutor(MAX_PARALLEL_NODES) as pool:
         list(pool.map(work, sorted({vm["node"] for vm in vms})))
     return outcomes
 
@@ -205,25 +205,25 @@ def _take_one(client: Client, params: dict, vm: dict, fresh: range | None, check
             return {"new": False, "backup": good[-1], "warnings": []}
     if check_mode:
         return {"new": True, "backup": None, "warnings": []}
-    last = client.final("VmService/BackupVm", dict(request, full=params["full"]), SILENCE_SECONDS)
+    last = client.stream_last("VmService/BackupVm", dict(request, full=params["full"]), IDLE_TIMEOUT_SECONDS)
     return {"new": True, "backup": last["backup"], "warnings": last["warnings"]}
 
 
 def _delete(client: Client, params: dict, check_mode: bool) -> dict:
-    request = dict(_place(params), name=params["name"] or "")
+    request = dict(_store_fields(params), name=params["name"] or "")
     listed = client.call("VmService/ListVmBackups", request)["backups"]
     found = [backup for backup in listed if backup["id"] in params["backup"]]
     gone, freed, warnings = [backup["id"] for backup in found], 0, []
     if params["backup"] and not check_mode:  # also deletes backups that are too damaged to be listed
         request["backups"] = params["backup"]
-        reply = client.call("VmService/DeleteVmBackups", request, SILENCE_SECONDS)
+        reply = client.call("VmService/DeleteVmBackups", request, IDLE_TIMEOUT_SECONDS)
         gone, freed, warnings = reply["deleted"], reply["freed_bytes"], reply["warnings"]
     done = "would be deleted" if check_mode else f"deleted, {binary_size(freed)} freed"
     return {
         "changed": bool(gone),
         "backups": found,
-        "diff": diff("backups", lines(found), None),
-        "msg": f"{counted(len(gone), 'backup')} {done}",
+        "diff": diff("backups", format_backups(found), None),
+        "msg": f"{format_count(len(gone), 'backup')} {done}",
         "warnings": warnings,
     }
 
@@ -232,48 +232,59 @@ def _verify(client: Client, params: dict, check_mode: bool) -> dict:
     """Verify backups. Verification is read-only, so it also runs in check mode."""
     if not (params["name"] or params["backup"] or params["all"]):
         raise ApiError("invalid_argument", "select the backups with name, backup or all", field="name")
-    request = dict(_place(params), name=params["name"] or "", backups=params["backup"] or [])
+    request = dict(_store_fields(params), name=params["name"] or "", backups=params["backup"] or [])
     verdicts = client.stream(
-        "VmService/VerifyVmBackups", request, lambda items: [item for item in items if item["backup"]], SILENCE_SECONDS
+        "VmService/VerifyVmBackups",
+        request,
+        lambda items: [item for item in items if item["backup"]],
+        IDLE_TIMEOUT_SECONDS,
     )
     failures = {verdict["backup"]["id"]: verdict["problem"] for verdict in verdicts if verdict["problem"]}
     result = {"changed": False, "backups": [verdict["backup"] for verdict in verdicts], "failures": failures}
     if not verdicts and check_mode:
-        return _assumed(params, "there is no backup to verify")
+        return _assumed_result(params, "there is no backup to verify")
     if not verdicts:
-        raise ApiError("not_found", "there is no backup to verify").after(result)
+        raise ApiError("not_found", "there is no backup to verify").with_partial(result)
     if failures:
         reasons = "; ".join(f"{key}: {problem}" for key, problem in failures.items())
-        raise ApiError("failed_precondition", f"{len(failures)} of {len(verdicts)} backups failed verification. {reasons}").after(result)
-    return dict(result, msg=f"{counted(len(verdicts), 'backup')} verified")
+        raise ApiError(
+            "failed_precondition", f"{len(failures)} of {len(verdicts)} backups failed verification. {reasons}"
+        ).with_partial(result)
+    return dict(result, msg=f"{format_count(len(verdicts), 'backup')} verified")
 
 
 def _restore(client: Client, params: dict, check_mode: bool) -> dict:
-    backup, name = _one_backup(params), params["new_name"] or params["name"]
+    backup, name = _single_backup_id(params), params["new_name"] or params["name"]
     old = find(client, name)
     if params["host_is_off"] and not params["replace"]:
-        raise ApiError("invalid_argument", "requires replace, because it refers to the host of the VM that is replaced", field="host_is_off")
+        raise ApiError(
+            "invalid_argument",
+            "requires replace, because it refers to the host of the VM that is replaced",
+            field="host_is_off",
+        )
     if old is not None and not params["replace"]:
         return {"changed": False, "vm": old, "msg": f"vm {name} already exists and was not changed"}
     if old is not None and params["host_is_off"] and old["node"] != params["from_node"]:
         return {"changed": False, "vm": old, "msg": f"vm {name} is on {old['node']} and was not changed"}
-    request = dict(_place(params), backup=backup, networks=params["networks"] or [], dry_run=check_mode)
+    request = dict(_store_fields(params), backup=backup, networks=params["networks"] or [], dry_run=check_mode)
     if params["host_is_off"] or params["from_node"]:
         request.update(host_is_off=params["host_is_off"], from_node=params["from_node"])
     request.update({option: params[option] or "" for option in ("name", "new_name", "tenant")})
     request.update({option: params[option] for option in ("replace", "keep_identity", "without_user_data")})
     if params["new_labels"] or params["drop_labels"]:  # Blixard 0.10.0 refuses these fields, even if they are empty
-        request.update(new_labels=text_map("new_labels", params["new_labels"]), drop_labels=params["drop_labels"] or [])
+        request.update(
+            new_labels=string_map("new_labels", params["new_labels"]), drop_labels=params["drop_labels"] or []
+        )
     request["power"] = "running" if params["start"] else "stopped"
     try:
-        last = client.final("VmService/RestoreVm", request, SILENCE_SECONDS)
+        last = client.stream_last("VmService/RestoreVm", request, IDLE_TIMEOUT_SECONDS)
     except ApiError as error:
         is_on = old is not None and old["status"]["state"] != "stopped" and error.code == "failed_precondition"
         if not check_mode or not is_on or params["host_is_off"] or error.field != "replace":
             raise
-        listing = dict(_place(params), name=params["name"])
+        listing = dict(_store_fields(params), name=params["name"])
         chosen = backup or _default_backup(client.call("VmService/ListVmBackups", listing))
-        warning = f"vm {name}: {error.for_task()}. Check mode assumes that an earlier task stops the VM"
+        warning = f"vm {name}: {error.task_message()}. Check mode assumes that an earlier task stops the VM"
         last = {"vm": old, "backup": chosen or "(newest)", "warnings": [warning]}
     result = {
         "changed": True,
@@ -291,21 +302,21 @@ def _restore(client: Client, params: dict, check_mode: bool) -> dict:
         try:
             result["vm"] = wait_until(client, dict(params, name=name), "running" if params["start"] else "defined")
         except ApiError as error:
-            raise error.after(result)
+            raise error.with_partial(result)
     return result
 
 
 def _restore_disk(client: Client, params: dict, check_mode: bool) -> dict:
-    backup, name = _one_backup(params), params["new_volume"]
+    backup, name = _single_backup_id(params), params["new_volume"]
     try:
         volume = client.call("VolumeService/GetVolume", {"name": name})["volume"]
         return {"changed": False, "volume": volume, "msg": f"volume {name} already exists and was not changed"}
     except ApiError as error:
         if error.code != "not_found":
             raise
-    request = dict(_place(params), backup=backup, volume=name, dry_run=check_mode)
+    request = dict(_store_fields(params), backup=backup, volume=name, dry_run=check_mode)
     request.update({option: params[option] or "" for option in ("name", "disk", "tenant")})
-    last = client.final("VmService/RestoreVmDisk", request, SILENCE_SECONDS)
+    last = client.stream_last("VmService/RestoreVmDisk", request, IDLE_TIMEOUT_SECONDS)
     source = f"volume {params['disk']}" if params["disk"] else "the root disk"
     return {
         "changed": True,
@@ -317,7 +328,7 @@ def _restore_disk(client: Client, params: dict, check_mode: bool) -> dict:
     }
 
 
-def _one_backup(params: dict) -> str:
+def _single_backup_id(params: dict) -> str:
     ids = params["backup"] or [""]
     if len(ids) > 1:
         raise ApiError("invalid_argument", "a restore accepts only one backup", field="backup")
@@ -326,22 +337,22 @@ def _one_backup(params: dict) -> str:
 
 def _init(client: Client, params: dict, check_mode: bool) -> dict:
     if check_mode:
-        stores = _stores(client, params)
+        stores = _list_stores(client, params)
         found = [candidate for candidate in stores if params["store"] in (None, candidate["name"])]
         if len(found) != 1:
             names = ", ".join(candidate["name"] for candidate in stores) or "none"
             raise ApiError("not_found", f"must be one of the node's backup.stores: {names}", field="store")
         store, changed = found[0], not found[0]["id"]
     else:
-        reply = client.call("VmService/InitVmBackupStore", _place(params))
+        reply = client.call("VmService/InitVmBackupStore", _store_fields(params))
         store, changed = reply["store"], reply["changed"]
     shown = {"path": store["path"]}
-    return dict(change(f"store {store['name']}", None if changed else shown, shown, check_mode), store=store)
+    return dict(change_result(f"store {store['name']}", None if changed else shown, shown, check_mode), store=store)
 
 
-def _stores(client: Client, params: dict) -> list:
+def _list_stores(client: Client, params: dict) -> list:
     return client.call("VmService/ListVmBackupStores", {"node": params["node"] or ""})["stores"]
 
 
-def _place(params: dict) -> dict:
+def _store_fields(params: dict) -> dict:
     return {"store": params["store"] or "", "node": params["node"] or ""}

@@ -6,11 +6,11 @@
 
 from __future__ import annotations
 
-from ansible_collections.blixard.core.plugins.module_utils._backup import SILENCE_SECONDS, lines
-from ansible_collections.blixard.core.plugins.module_utils._change import change, diff
+from ansible_collections.blixard.core.plugins.module_utils._backup import IDLE_TIMEOUT_SECONDS, format_backups
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result, diff
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, naming
-from ansible_collections.blixard.core.plugins.module_utils._text import counted, seconds, text_map
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
+from ansible_collections.blixard.core.plugins.module_utils._text import format_count, seconds, string_map
 
 FIELDS = {
     "vms": "vms",
@@ -39,15 +39,15 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     if params["state"] == "absent":
         if old is not None and not check_mode:
             client.call("BackupScheduleService/DeleteBackupSchedule", {"name": name})
-        return dict(change(f"schedule {name}", _shown(old), None, check_mode), schedule=None)
-    given = _given(params)
+        return dict(change_result(f"schedule {name}", _diff_fields(old), None, check_mode), schedule=None)
+    given = _given_fields(params)
     if old is not None and not given and params["tenant"] in (None, old["tenant"]):
         reply = {"schedule": old, "warnings": []}  # an empty mask would mean all fields
     else:
         request = {"spec": dict(given, name=name), "update_mask": list(given), "tenant": params["tenant"] or ""}
-        with naming({f"spec.{field}": option for option, field in FIELDS.items()}):
+        with map_error_fields({f"spec.{field}": option for option, field in FIELDS.items()}):
             reply = client.call("BackupScheduleService/SetBackupSchedule", dict(request, dry_run=check_mode))
-    result = change(f"schedule {name}", _shown(old), _shown(reply["schedule"]), check_mode)
+    result = change_result(f"schedule {name}", _diff_fields(old), _diff_fields(reply["schedule"]), check_mode)
     return dict(result, schedule=reply["schedule"], warnings=reply["warnings"])
 
 
@@ -60,11 +60,11 @@ def _find(client: Client, name: str) -> dict | None:
         raise
 
 
-def _given(params: dict) -> dict:
+def _given_fields(params: dict) -> dict:
     readers = {
-        "labels": lambda labels: text_map("labels", labels),
+        "labels": lambda labels: string_map("labels", labels),
         "every": lambda text: seconds("every", text),
-        "at": lambda times: [_time(text) for text in times],
+        "at": lambda times: [_validate_time(text) for text in times],
     }
     return {
         field: readers[option](params[option]) if option in readers else params[option]
@@ -73,7 +73,7 @@ def _given(params: dict) -> dict:
     }
 
 
-def _time(text: str) -> str:
+def _validate_time(text: str) -> str:
     """Reject a time that YAML parsed as a number. 14:30 becomes 870 and 0230 becomes 152, so the original is lost."""
     if text.isdecimal() and int(text) > 23:
         message = f"{text} is a number, probably because YAML parsed an unquoted time: quote the time, as in \"14:30\""
@@ -81,7 +81,7 @@ def _time(text: str) -> str:
     return text
 
 
-def _shown(schedule: dict | None) -> dict | None:
+def _diff_fields(schedule: dict | None) -> dict | None:
     return schedule and {field: value for field, value in schedule["spec"].items() if value and field != "name"}
 
 
@@ -92,19 +92,19 @@ def _prune(client: Client, params: dict, check_mode: bool) -> dict:
             raise ApiError("invalid_argument", message, field=option)
     request = {"name": params["name"], "node": params["node"] or "", "dry_run": check_mode}
     try:
-        reply = client.call("BackupScheduleService/PruneBackupSchedule", request, SILENCE_SECONDS)
+        reply = client.call("BackupScheduleService/PruneBackupSchedule", request, IDLE_TIMEOUT_SECONDS)
     except ApiError as error:
         if not check_mode:
             raise
-        return dict(error.foreseen(f"backups of schedule {params['name']}"), kept=[], removed=[])
+        return dict(error.check_mode_result(f"backups of schedule {params['name']}"), kept=[], removed=[])
     kept = [entry["backup"] for entry in reply["backups"] if entry["kept_by"]]
     removed = [entry["backup"] for entry in reply["backups"] if not entry["kept_by"]]
-    before = lines(entry["backup"] for entry in reply["backups"])
+    before = format_backups(entry["backup"] for entry in reply["backups"])
     return {
         "changed": bool(removed),
         "kept": kept,
         "removed": removed,
-        "diff": diff(f"backups of schedule {params['name']}", before, lines(kept)),
-        "msg": f"{counted(len(removed), 'backup')} {'would be removed' if check_mode else 'removed'}, {len(kept)} kept",
+        "diff": diff(f"backups of schedule {params['name']}", before, format_backups(kept)),
+        "msg": f"{format_count(len(removed), 'backup')} {'would be removed' if check_mode else 'removed'}, {len(kept)} kept",
         "warnings": reply["warnings"],
     }

@@ -12,10 +12,10 @@ from typing import Mapping
 
 def diff(subject: str, before: Mapping | str | None, after: Mapping | str | None) -> dict:
     """Return an Ansible diff. None means that the object does not exist."""
-    return {"before": _text(before), "after": _text(after), "before_header": subject, "after_header": subject}
+    return {"before": _diff_text(before), "after": _diff_text(after), "before_header": subject, "after_header": subject}
 
 
-def change(subject: str, before: Mapping | str | None, after: Mapping | str | None, check_mode: bool) -> dict:
+def change_result(subject: str, before: Mapping | str | None, after: Mapping | str | None, check_mode: bool) -> dict:
     """Return ``changed``, ``diff`` and ``msg`` for a task that changes `subject` from `before` to `after`."""
     if before == after:
         done = "is already absent" if after is None else "is already up to date"
@@ -25,7 +25,7 @@ def change(subject: str, before: Mapping | str | None, after: Mapping | str | No
     return {"changed": before != after, "diff": diff(subject, before, after), "msg": f"{subject} {done}"}
 
 
-def _text(value: Mapping | str | None) -> str:
+def _diff_text(value: Mapping | str | None) -> str:
     if value is None or isinstance(value, str):
         return value or ""
     return "".join(f"{key}: {json.dumps(item)}\n" for key, item in value.items())

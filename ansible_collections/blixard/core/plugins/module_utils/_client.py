@@ -20,25 +20,25 @@ from urllib.parse import quote
 from ansible_collections.blixard.core.plugins.module_utils._errors import (
     ApiError,
     from_reply,
-    late,
-    lost,
+    timeout_error,
+    connection_error,
 )
 from ansible_collections.blixard.core.plugins.module_utils._http import (
     is_open,
     open_connection,
-    read_endpoints,
+    parse_endpoints,
     set_timeout,
     upload,
 )
 
 USER_AGENT = "blixard.core/0.10.0"
-FIRST_PAUSE_SECONDS = 0.1
-LONGEST_PAUSE_SECONDS = 5.0
+INITIAL_BACKOFF_SECONDS = 0.1
+MAX_BACKOFF_SECONDS = 5.0
 CONNECT_SECONDS = 5.0
 TRANSFER_SECONDS = 86400.0
 """Streams and uploads are bounded by an idle timeout. This limit only prevents endless retries."""
-LINES_BYTES = 65536
-UPLOAD_SILENCE_SECONDS = 300.0
+READ_BYTES = 65536
+UPLOAD_IDLE_TIMEOUT_SECONDS = 300.0
 """Idle timeout. The reply to an upload comes after the node has written the image durably."""
 
 
@@ -66,18 +66,18 @@ class Client:
     """
 
     def __init__(self, endpoints, token=None, ca_file=None, timeout=30.0, retries=5, caller=None):
-        self.endpoints = read_endpoints(endpoints)
+        self.endpoints = parse_endpoints(endpoints)
         if timeout <= 0:
             raise ApiError("invalid_argument", "must be more than 0 s", field="timeout")
         if retries < 0:
             raise ApiError("invalid_argument", "must be 0 or more", field="retries")
         self.timeout = timeout
-        self._token = _checked_token(token)
-        self._caller = _checked_caller(caller)
+        self._token = _validate_token(token)
+        self._caller = _validate_caller(caller)
         self._ca_file = ca_file
         self._retries = retries
         self._connections = {}
-        self._answered = set()
+        self._responsive = set()
         self._reached = set()
 
     def call(self, method, request, timeout=None):
@@ -86,40 +86,40 @@ class Client:
 
         def attempt(connection, headers, endpoint):
             response = _post(connection, method, headers, body)
-            return _reply(response, endpoint)
+            return _read_reply(response, endpoint)
 
         return self._run(attempt, self.timeout if timeout is None else timeout)
 
-    def final(self, method, request, silence=None):
-        """Return the last item of a server stream. `silence` is the idle timeout in seconds."""
-        return self.stream(method, request, _last, silence)
+    def stream_last(self, method, request, idle_timeout=None):
+        """Return the last item of a server stream. `idle_timeout` is the idle timeout in seconds."""
+        return self.stream(method, request, _last_item, idle_timeout)
 
-    def stream(self, method, request, consume, silence=None, once=False):
+    def stream(self, method, request, consume, idle_timeout=None, once=False):
         """Pass the items of a server stream to `consume` and return its result. Each attempt calls `consume` again.
 
-        :param silence: maximum seconds between two items.
+        :param idle_timeout: maximum seconds between two items.
         :param once: never retry a request that may have been executed.
         """
         body = json.dumps(request).encode("utf-8")
 
         def attempt(connection, headers, endpoint):
             headers.pop("Blixard-Timeout")
-            set_timeout(connection, self.timeout if silence is None else silence)
+            set_timeout(connection, self.timeout if idle_timeout is None else idle_timeout)
             response = _post(connection, method, headers, body)
             if response.status != 200:
-                return _reply(response, endpoint)
+                return _read_reply(response, endpoint)
             try:
-                return consume(_items(response, endpoint))
+                return consume(_stream_items(response, endpoint))
             finally:
                 if not response.isclosed():
                     connection.close()
 
-        return self._run(_unrepeated(attempt) if once else attempt, TRANSFER_SECONDS)
+        return self._run(_at_most_once(attempt) if once else attempt, TRANSFER_SECONDS)
 
-    def upload(self, method, request, path, size, offset=0, silence=UPLOAD_SILENCE_SECONDS):
+    def upload(self, method, request, path, size, offset=0, idle_timeout=UPLOAD_IDLE_TIMEOUT_SECONDS):
         """Send `request` and the file `path` of `size` bytes, starting at `offset`. Return the reply.
 
-        :param silence: idle timeout in seconds.
+        :param idle_timeout: idle timeout in seconds.
         :raises ApiError: as `call` does, or with field ``path`` if the file changed during the upload.
         """
         target = "{0}?request={1}".format(method, quote(json.dumps(request), safe=""))
@@ -127,10 +127,10 @@ class Client:
         def attempt(connection, headers, endpoint):
             headers.pop("Blixard-Timeout")
             headers["Content-Type"] = "application/octet-stream"
-            set_timeout(connection, max(self.timeout, silence))
+            set_timeout(connection, max(self.timeout, idle_timeout))
             response = upload(connection, "/v1/" + target, headers, path, size, offset)
             try:
-                return _reply(response, endpoint)
+                return _read_reply(response, endpoint)
             finally:
                 if response.status != 200:
                     connection.close()
@@ -153,32 +153,32 @@ class Client:
         request_id = new_request_id()
         for round_number in count():
             errors = []
-            for endpoint in self._in_order():
+            for endpoint in self._ordered_endpoints():
                 try:
                     return self._attempt(attempt, endpoint, request_id, deadline, timeout)
                 except ApiError as error:
-                    if not error.elsewhere and not error.transient:
+                    if not error.try_next_endpoint and not error.transient:
                         raise
                     errors.append(error)
-            failure = _summary(errors)
-            pause = _pause(round_number, failure.retry_after)
+            failure = _combine_errors(errors)
+            pause = _backoff_seconds(round_number, failure.retry_after)
             last = round_number >= self._retries
             if failure.code == "resource_exhausted":
                 # Other workers with this token can win the rate limit any number of times.
-                pause = max(pause, _pause(round_number, None))
+                pause = max(pause, _backoff_seconds(round_number, None))
                 last = not self._retries
             if last or not failure.transient or time.monotonic() + pause >= deadline:
                 raise failure
             time.sleep(pause)
 
-    def _in_order(self):
+    def _ordered_endpoints(self):
         """Return the endpoints, responsive ones first, so that a dead endpoint costs its connect time only once."""
-        return sorted(self.endpoints, key=lambda endpoint: endpoint.text not in self._answered)
+        return sorted(self.endpoints, key=lambda endpoint: endpoint.text not in self._responsive)
 
     def _attempt(self, attempt, endpoint, request_id, deadline, timeout):
         left = deadline - time.monotonic()
         if left <= 0:
-            raise late(endpoint.text, timeout)
+            raise timeout_error(endpoint.text, timeout)
         connection = self._connections.get(endpoint.text)
         reused = connection is not None and is_open(connection)
         if not reused:
@@ -196,17 +196,17 @@ class Client:
             raise
         except socket.timeout as error:
             self._drop(endpoint)
-            raise late(endpoint.text, connection.timeout) from error
+            raise timeout_error(endpoint.text, connection.timeout) from error
         except (OSError, http.client.HTTPException) as error:
             self._drop(endpoint)
             if reused and isinstance(error, ConnectionError):
                 # The server had closed the idle connection: not a failure of this call.
                 return self._attempt(attempt, endpoint, request_id, deadline, timeout)
-            raise lost(error, endpoint.text) from error
+            raise connection_error(error, endpoint.text) from error
         except BaseException:  # an interrupted exchange leaves an unread reply on the connection
             self._drop(endpoint)
             raise
-        self._answered.add(endpoint.text)
+        self._responsive.add(endpoint.text)
         self._reached.add(endpoint.text)
         return result
 
@@ -216,7 +216,7 @@ class Client:
             connection.connect()
         except OSError as error:
             connection.close()
-            failure = endpoint.explain(error)
+            failure = endpoint.to_api_error(error)
             if isinstance(error, FileNotFoundError) and endpoint.text in self._reached:
                 failure.transient = True  # a restarting daemon recreates its socket
             raise failure from error
@@ -227,7 +227,7 @@ class Client:
         connection = self._connections.pop(endpoint.text, None)
         if connection is not None:
             connection.close()
-        self._answered.discard(endpoint.text)
+        self._responsive.discard(endpoint.text)
 
     def _headers(self, endpoint, request_id, left):
         headers = {
@@ -244,14 +244,14 @@ class Client:
         return headers
 
 
-def _last(items):
+def _last_item(items):
     last = None
     for last in items:
         continue
     return last
 
 
-def _unrepeated(attempt):
+def _at_most_once(attempt):
     """Wrap `attempt` so that it is retried only if the daemon was too busy to start the request."""
 
     def single(connection, headers, endpoint):
@@ -259,17 +259,17 @@ def _unrepeated(attempt):
             return attempt(connection, headers, endpoint)
         except ApiError as error:
             if error.code != "resource_exhausted":
-                error.elsewhere = error.transient = False
+                error.try_next_endpoint = error.transient = False
             raise
         except (OSError, http.client.HTTPException) as error:
             connection.close()
-            message = "{0}; the request may have been executed".format(lost(error, endpoint))
+            message = "{0}; the request may have been executed".format(connection_error(error, endpoint))
             raise ApiError("unavailable", message, endpoint=endpoint) from error
 
     return single
 
 
-def _checked_token(token):
+def _validate_token(token):
     token = (token or "").strip()
     # http.client would quote the invalid header, including the secret, in its exception.
     if any(not 0x21 <= ord(char) <= 0x7E for char in token):
@@ -278,7 +278,7 @@ def _checked_token(token):
     return token
 
 
-def _checked_caller(caller):
+def _validate_caller(caller):
     caller = (caller or "").strip()
     if len(caller) > 128 or any(not 0x20 <= ord(char) <= 0x7E for char in caller):
         message = "must be printable ASCII of at most 128 characters"
@@ -291,7 +291,7 @@ def _post(connection, method, headers, body):
     return connection.getresponse()
 
 
-def _reply(response, endpoint):
+def _read_reply(response, endpoint):
     data = response.read()
     try:
         payload = json.loads(data.decode("utf-8"))
@@ -305,9 +305,9 @@ def _reply(response, endpoint):
     return payload
 
 
-def _items(response, endpoint):
+def _stream_items(response, endpoint):
     """Yield the objects of an NDJSON body. Raise ApiError for an ``error`` line."""
-    for line in _lines(response):
+    for line in _stream_lines(response):
         try:
             item = json.loads(line.decode("utf-8"))
         except ValueError as error:
@@ -318,11 +318,11 @@ def _items(response, endpoint):
         yield item
 
 
-def _lines(response):
+def _stream_lines(response):
     # readline treats a truncated body like a complete body, whereas read1 raises.
     rest = b""
     while True:
-        data = response.read1(LINES_BYTES)
+        data = response.read1(READ_BYTES)
         if not data:
             break
         *whole, rest = (rest + data).split(b"\n")
@@ -331,15 +331,15 @@ def _lines(response):
         raise http.client.IncompleteRead(rest)
 
 
-def _pause(round_number, retry_after):
+def _backoff_seconds(round_number, retry_after):
     if retry_after is not None:
         return max(0.0, float(retry_after))
-    pause = min(LONGEST_PAUSE_SECONDS, FIRST_PAUSE_SECONDS * 2**round_number)
+    pause = min(MAX_BACKOFF_SECONDS, INITIAL_BACKOFF_SECONDS * 2**round_number)
     # Add jitter so that the workers of a play do not all retry at once.
     return pause * random.uniform(0.5, 1.0)
 
 
-def _summary(errors):
+def _combine_errors(errors):
     """Combine the errors of a round in which every endpoint failed."""
     if len(errors) == 1:
         return errors[0]
@@ -349,7 +349,7 @@ def _summary(errors):
         "no endpoint could serve the call: " + "; ".join(error.message for error in errors),
         retry_after=min(waits) if waits else None,
         endpoint=", ".join(error.endpoint for error in errors),
-        elsewhere=True,
+        try_next_endpoint=True,
         transient=any(error.transient for error in errors),
         reason=errors[-1].reason if len({error.reason for error in errors}) == 1 else "",
     )

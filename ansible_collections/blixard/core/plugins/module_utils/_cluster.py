@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from ansible_collections.blixard.core.plugins.module_utils._change import change
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, naming
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
 from ansible_collections.blixard.core.plugins.module_utils._nodes import MEMBERS, spare_voters
-from ansible_collections.blixard.core.plugins.module_utils._operation import completed
-from ansible_collections.blixard.core.plugins.module_utils._text import counted, mib
+from ansible_collections.blixard.core.plugins.module_utils._operation import wait_for_success
+from ansible_collections.blixard.core.plugins.module_utils._text import format_count, mib
 
 
 class Rules(NamedTuple):
@@ -43,7 +43,11 @@ RULES = {
         {name: name for name in ("replicas", "predict", "unused_days", "versions")},
     ),
 }
-_SCALED = {"memory_overcommit": (1000, 0.001, 1000), "cpu_overcommit": (1000, 0.001, 10000), "free_disk": (10, 0, 90)}
+_PER_MILLE_OPTIONS = {
+    "memory_overcommit": (1000, 0.001, 1000),
+    "cpu_overcommit": (1000, 0.001, 10000),
+    "free_disk": (10, 0, 90),
+}
 """Conversion factor to the API's per-mille unit, and the valid range.
 
 The range is checked here because the API would report it in per-mille.
@@ -68,7 +72,7 @@ def info(client: Client, params: dict) -> dict:
         ),
         **{group: _as_options(rules, client.call(rules.read, {})["rules"]) for group, rules in RULES.items()},
         "platform": {key: platform[key] for key in ("current", "newest")},
-        "msg": f"{counted(len(nodes), 'node')}, {counted(status['vms'], 'VM')}, leader {status['leader']}",
+        "msg": f"{format_count(len(nodes), 'node')}, {format_count(status['vms'], 'VM')}, leader {status['leader']}",
     }
 
 
@@ -87,7 +91,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         if params["balance"]:
             _balance(client, params, check_mode, result)
     except ApiError as error:
-        raise error.after(result)
+        raise error.with_partial(result)
     return dict(result, msg=result["msg"] or "the cluster is already up to date")
 
 
@@ -98,10 +102,10 @@ def _set_rules(client: Client, group: str, given: dict, check_mode: bool, result
     if after != before and not check_mode:
         # If "enforced" is not in the mask, the API enables enforcement whenever a limit is set.
         request = {"rules": after, "update_mask": [key for key in after if key in given or key == "enforced"]}
-        with naming({f"rules.{field}": f"{group}.{option}" for option, field in rules.fields.items()}):
+        with map_error_fields({f"rules.{field}": f"{group}.{option}" for option, field in rules.fields.items()}):
             result["warnings"] += client.call(rules.write, request).get("warnings", [])
     result[group] = _as_options(rules, after)
-    _add(result, change(f"rules for {group}", _as_options(rules, before), result[group], check_mode))
+    _merge_result(result, change_result(f"rules for {group}", _as_options(rules, before), result[group], check_mode))
 
 
 def _raise_platform(client: Client, check_mode: bool, result: dict) -> None:
@@ -110,7 +114,7 @@ def _raise_platform(client: Client, check_mode: bool, result: dict) -> None:
     if reply["changed"]:
         sides = (before, reply["newest" if check_mode else "current"])
         old, new = (platform and {key: platform[key] for key in ("number", "machine", "cpus")} for platform in sides)
-        _add(result, change("platform", old, new, check_mode))
+        _merge_result(result, change_result("platform", old, new, check_mode))
 
 
 def _balance(client: Client, params: dict, check_mode: bool, result: dict) -> None:
@@ -120,23 +124,23 @@ def _balance(client: Client, params: dict, check_mode: bool, result: dict) -> No
     if reply["changed"]:
         moves = [f"{step['name']} migrates to {step['target']}: {step['reason']}\n" for step in operation["steps"]]
         done = "would migrate" if check_mode else "migrated" if params["wait"] else "will migrate"
-        message = f"{counted(len(moves), 'VM')} {done}"
-        _add(result, {"changed": True, "diff": {"prepared": "".join(moves)}, "msg": message})
+        message = f"{format_count(len(moves), 'VM')} {done}"
+        _merge_result(result, {"changed": True, "diff": {"prepared": "".join(moves)}, "msg": message})
     elif operation:
-        _say(result, f"operation {operation['id']} was already rebalancing the cluster")
+        _append_message(result, f"operation {operation['id']} was already rebalancing the cluster")
     if operation and params["wait"] and not check_mode:
-        operation = completed(client, operation, params["wait_timeout"])
+        operation = wait_for_success(client, operation, params["wait_timeout"])
     result["operation"] = operation
 
 
-def _add(result: dict, part: dict) -> None:
+def _merge_result(result: dict, part: dict) -> None:
     if part["changed"]:
         result["changed"] = True
         result["diff"].append(part["diff"])
-        _say(result, part["msg"])
+        _append_message(result, part["msg"])
 
 
-def _say(result: dict, message: str) -> None:
+def _append_message(result: dict, message: str) -> None:
     result["msg"] += f"; {message}" if result["msg"] else message
 
 
@@ -148,9 +152,9 @@ def _as_fields(group: str, options: dict) -> dict:
 def _field_value(group: str, name: str, value: Any) -> Any:
     if name == "host_memory":
         return mib(f"{group}.{name}", value)
-    if name not in _SCALED:
+    if name not in _PER_MILLE_OPTIONS:
         return value
-    factor, least, most = _SCALED[name]
+    factor, least, most = _PER_MILLE_OPTIONS[name]
     if not least <= value <= most:
         raise ApiError("invalid_argument", f"must be from {least} to {most}", field=f"{group}.{name}")
     return round(value * factor)
@@ -158,6 +162,6 @@ def _field_value(group: str, name: str, value: Any) -> Any:
 
 def _as_options(rules: Rules, values: dict) -> dict:
     return {
-        name: values[field] / _SCALED[name][0] if name in _SCALED else values[field]
+        name: values[field] / _PER_MILLE_OPTIONS[name][0] if name in _PER_MILLE_OPTIONS else values[field]
         for name, field in rules.fields.items()
     }

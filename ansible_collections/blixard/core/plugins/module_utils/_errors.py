@@ -14,7 +14,7 @@ from contextlib import contextmanager
 
 from ansible_collections.blixard.core.plugins.module_utils._options import option_of, with_options
 
-_BROUGHT = re.compile(r"name|(from_)?snapshot|clone_of|spec\.(name|image|cdrom|disks\[[0-9]+\]\.volume)")
+_CREATABLE_FIELDS = re.compile(r"name|(from_)?snapshot|clone_of|spec\.(name|image|cdrom|disks\[[0-9]+\]\.volume)")
 """Fields that name resources a task can create: VMs, snapshots, images and volumes."""
 
 
@@ -26,7 +26,7 @@ class ApiError(Exception):
     :param field: dotted path of the request field, or the name of the option.
     :param retry_after: seconds to wait before a retry, or None.
     :param endpoint: the endpoint that failed; empty for a local error.
-    :param elsewhere: whether another endpoint may succeed.
+    :param try_next_endpoint: whether another endpoint may succeed.
     :param transient: whether a retry at the same endpoint may succeed.
     :param reason: the daemon's machine-readable cause of the error; empty if it gave none.
     """
@@ -38,7 +38,7 @@ class ApiError(Exception):
         field="",
         retry_after=None,
         endpoint="",
-        elsewhere=False,
+        try_next_endpoint=False,
         transient=False,
         reason="",
     ):
@@ -49,7 +49,7 @@ class ApiError(Exception):
         self.option = option_of(field)
         self.retry_after = retry_after
         self.endpoint = endpoint
-        self.elsewhere = elsewhere
+        self.try_next_endpoint = try_next_endpoint
         self.transient = transient
         self.reason = reason
         self.partial = {}
@@ -57,28 +57,28 @@ class ApiError(Exception):
     def __str__(self):
         return "{0}: {1}".format(self.field, self.message) if self.field else self.message
 
-    def after(self, result):
+    def with_partial(self, result):
         """Add the task's result so far to `partial` and return this error."""
         self.partial = dict(result, **self.partial)
         return self
 
-    def for_task(self):
+    def task_message(self):
         """Format the error with the task's option name instead of the API field."""
         message = with_options(self.message)
         return "{0}: {1}".format(self.option, message) if self.option else message
 
-    def foreseen(self, subject):
+    def check_mode_result(self, subject):
         """Return the check mode result for `subject` when a resource is missing that an earlier task may create.
 
         :raises ApiError: this error, if it is not about such a resource.
         """
-        if self.code != "not_found" or not _BROUGHT.fullmatch(self.field):
+        if self.code != "not_found" or not _CREATABLE_FIELDS.fullmatch(self.field):
             raise self
         warning = "{0}: {1}. Check mode assumes that an earlier task creates it"
         return {
             "changed": True,
             "msg": "{0} would be changed once the resources that it needs exist".format(subject),
-            "warnings": [warning.format(subject, self.for_task())],
+            "warnings": [warning.format(subject, self.task_message())],
         }
 
     def result(self):
@@ -92,11 +92,11 @@ class ApiError(Exception):
         }
         if self.reason:
             error["reason"] = self.reason
-        return dict(self.partial, failed=True, msg=self.for_task(), error=error)
+        return dict(self.partial, failed=True, msg=self.task_message(), error=error)
 
 
 @contextmanager
-def naming(options):
+def map_error_fields(options):
     """Make errors in this block name an option. `options` maps API fields to option names."""
     try:
         yield
@@ -114,7 +114,7 @@ def from_reply(status, payload, endpoint):
             "unavailable" if gone else "internal",
             "HTTP {0} without a Blixard error from {1}".format(status, endpoint),
             endpoint=endpoint,
-            elsewhere=gone,
+            try_next_endpoint=gone,
             transient=gone,
         )
     unavailable = body.get("code") == "unavailable"
@@ -125,7 +125,7 @@ def from_reply(status, payload, endpoint):
         field=str(body.get("field") or ""),
         retry_after=body.get("retry_after"),
         endpoint=endpoint,
-        elsewhere=unavailable,
+        try_next_endpoint=unavailable,
         transient=unavailable or rate_limited,
         reason=str(body.get("reason") or ""),
     )
@@ -138,52 +138,54 @@ def from_unix(error, path, endpoint):
             "there is no API socket at {0}: is blixardd running on this host? "
             "(systemctl status blixardd)".format(path)
         )
-        return ApiError("unavailable", message, endpoint=endpoint, elsewhere=True)
+        return ApiError("unavailable", message, endpoint=endpoint, try_next_endpoint=True)
     if isinstance(error, PermissionError):
         message = (
-            "user {0} has no permission to open {1}: add the user to group blixard, or run the task with become".format(_user(), path)
+            "user {0} has no permission to open {1}: "
+            "add the user to group blixard, or run the task with become".format(_user_name(), path)
         )
-        return ApiError("permission_denied", message, endpoint=endpoint, elsewhere=True)
+        return ApiError("permission_denied", message, endpoint=endpoint, try_next_endpoint=True)
     if isinstance(error, ConnectionRefusedError):
         message = "connection to {0} refused: blixardd is not running".format(path)
-        return ApiError("unavailable", message, endpoint=endpoint, elsewhere=True, transient=True)
-    return lost(error, endpoint)
+        return ApiError("unavailable", message, endpoint=endpoint, try_next_endpoint=True, transient=True)
+    return connection_error(error, endpoint)
 
 
 def from_tls(error, endpoint):
     """Return the ApiError for a failed or lost HTTPS connection."""
     if isinstance(error, ssl.SSLCertVerificationError):
         message = (
-            "the certificate of {0} is not trusted ({1}): set ca_file or BLIXARD_CA_FILE to the cluster's CA certificate".format(endpoint, error.verify_message)
+            "the certificate of {0} is not trusted ({1}): "
+            "set ca_file or BLIXARD_CA_FILE to the cluster's CA certificate".format(endpoint, error.verify_message)
         )
-        return ApiError("unauthenticated", message, endpoint=endpoint, elsewhere=True)
+        return ApiError("unauthenticated", message, endpoint=endpoint, try_next_endpoint=True)
     if isinstance(error, socket.timeout):
-        return lost(TimeoutError(0, "timed out while connecting"), endpoint)
+        return connection_error(TimeoutError(0, "timed out while connecting"), endpoint)
     if isinstance(error, socket.gaierror):
         message = "cannot resolve the host name in {0}: {1}".format(endpoint, error.strerror)
-        return ApiError("unavailable", message, endpoint=endpoint, elsewhere=True)
-    return lost(error, endpoint)
+        return ApiError("unavailable", message, endpoint=endpoint, try_next_endpoint=True)
+    return connection_error(error, endpoint)
 
 
-def lost(error, endpoint):
+def connection_error(error, endpoint):
     """Return the ApiError for a transient connection failure."""
     reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
     return ApiError(
         "unavailable",
         "the connection to {0} failed: {1}".format(endpoint, reason),
         endpoint=endpoint,
-        elsewhere=True,
+        try_next_endpoint=True,
         transient=True,
     )
 
 
-def late(endpoint, seconds):
+def timeout_error(endpoint, seconds):
     """Return the ApiError for a reply that timed out. The outcome of the call is unknown."""
     message = "no reply from {0} within {1:g} s".format(endpoint, seconds)
     return ApiError("deadline_exceeded", message, endpoint=endpoint)
 
 
-def _user():
+def _user_name():
     try:
         return getpass.getuser()
     except (KeyError, OSError):  # a uid without a passwd entry, as in containers

@@ -10,12 +10,12 @@ import shlex
 
 from ansible_collections.blixard.core.plugins.module_utils._change import diff
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, naming
-from ansible_collections.blixard.core.plugins.module_utils._guest import Finished, run
-from ansible_collections.blixard.core.plugins.module_utils._text import text_map
-from ansible_collections.blixard.core.plugins.module_utils._vm import with_agent
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
+from ansible_collections.blixard.core.plugins.module_utils._guest import ExecResult, run
+from ansible_collections.blixard.core.plugins.module_utils._text import string_map
+from ansible_collections.blixard.core.plugins.module_utils._vm import wait_for_agent
 
-_NOT_RUN = Finished(rc=0, stdout=b"", stderr=b"", signal=0, truncated=False)
+_NOT_RUN = ExecResult(rc=0, stdout=b"", stderr=b"", signal=0, truncated=False)
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
@@ -29,9 +29,9 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         raise ApiError("invalid_argument", "a program to run is required", field="argv")
     if params["exec_timeout"] < 1:
         raise ApiError("invalid_argument", "must be 1 or more", field="exec_timeout")
-    environment = text_map("env", params["env"])
-    unreachable = with_agent(client, params, check_mode)
-    done = "" if unreachable else _done_already(client, params)
+    environment = string_map("env", params["env"])
+    unreachable = wait_for_agent(client, params, check_mode)
+    done = "" if unreachable else _skip_reason(client, params)
     if done:
         return dict(_output(_NOT_RUN), changed=False, msg=f"not run, because {done} in {name}")
     result = {"changed": True, "diff": diff(f"vm {name}", None, f"$ {shlex.join(command)}\n")}
@@ -39,16 +39,16 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         message = f"{command[0]} would run in {name}"
         return dict(result, **_output(_NOT_RUN), msg=message, warnings=unreachable)
     option = "shell" if params["shell"] else "argv"
-    with naming({"command": option, "environment": "env", "timeout_seconds": "exec_timeout"}):
+    with map_error_fields({"command": option, "environment": "env", "timeout_seconds": "exec_timeout"}):
         stdin = (params["stdin"] or "").encode("utf-8", "surrogateescape")
         end = run(client, name, command, stdin, environment, params["exec_timeout"])
-    result.update(_output(end), msg=f"{command[0]} in {name} {_ending(end)}")
+    result.update(_output(end), msg=f"{command[0]} in {name} {_describe_exit(end)}")
     if end.rc or end.truncated:
-        raise ApiError("failed_precondition", result["msg"]).after(result)
+        raise ApiError("failed_precondition", result["msg"]).with_partial(result)
     return result
 
 
-def _done_already(client: Client, params: dict) -> str:
+def _skip_reason(client: Client, params: dict) -> str:
     """Return the reason to skip the program, or an empty string."""
 
     def exists(path: str) -> bool:
@@ -61,7 +61,7 @@ def _done_already(client: Client, params: dict) -> str:
     return ""
 
 
-def _output(end: Finished) -> dict:
+def _output(end: ExecResult) -> dict:
     result: dict = {"rc": end.rc}
     for stream, data in (("stdout", end.stdout), ("stderr", end.stderr)):
         result[stream] = data.decode("utf-8", "replace").rstrip("\r\n")
@@ -69,7 +69,7 @@ def _output(end: Finished) -> dict:
     return result
 
 
-def _ending(end: Finished) -> str:
+def _describe_exit(end: ExecResult) -> str:
     if end.truncated:
         return "was killed because its output exceeded the limit"
     return f"was killed by signal {end.signal}" if end.signal else f"exited with {end.rc}"

@@ -17,7 +17,7 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 
 
 @contextmanager
-def writing(path: str) -> Iterator[None]:
+def convert_write_errors(path: str) -> Iterator[None]:
     """Convert an OSError in this block to an ApiError that names the file and this host."""
     try:
         yield
@@ -27,9 +27,9 @@ def writing(path: str) -> Iterator[None]:
 
 
 @contextmanager
-def replacing(path: str) -> Iterator[BinaryIO]:
+def atomic_write(path: str) -> Iterator[BinaryIO]:
     """Yield a new file with mode 0600, which replaces `path` if the block succeeds."""
-    with writing(path):
+    with convert_write_errors(path):
         if os.path.exists(path) and not os.path.isfile(path):
             raise OSError(errno.EINVAL, "it is not a regular file")
         directory = os.path.dirname(path) or "."

@@ -18,16 +18,16 @@ from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
 
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._files import replacing, writing
+from ansible_collections.blixard.core.plugins.module_utils._files import atomic_write, convert_write_errors
 from ansible_collections.blixard.core.plugins.module_utils._http import file_sha256, file_size
 
 STDIN_BYTES_MAX = 1 << 20
 """The daemon refuses more input. Copy a file into the guest instead."""
-COPY_SILENCE_SECONDS = 300.0
+COPY_IDLE_TIMEOUT_SECONDS = 300.0
 """Idle timeout. The guest hashes the entire file before the last item of the stream."""
 
 
-class Finished(NamedTuple):
+class ExecResult(NamedTuple):
     """How a program ended. After a signal `rc` is 128 plus its number, as in a shell."""
 
     rc: int
@@ -52,7 +52,7 @@ def run(
     stdin: bytes = b"",
     environment: Mapping[str, str] | None = None,
     timeout: int = 60,
-) -> Finished:
+) -> ExecResult:
     """Run `command` as root, without a shell, at most once. It is killed after `timeout` seconds.
 
     :raises ApiError: with the output so far as text in `partial`.
@@ -76,12 +76,12 @@ def run(
         return last
 
     try:
-        silence = timeout + client.timeout
-        end = client.stream("VmService/ExecInVm", request, collect, silence, once=True)
+        idle_timeout = timeout + client.timeout
+        end = client.stream("VmService/ExecInVm", request, collect, idle_timeout, once=True)
     except ApiError as error:
         error.partial = {key: data.decode("utf-8", "replace") for key, data in output.items()}
         raise
-    return Finished(
+    return ExecResult(
         rc=128 + end["signal"] if end["signal"] else end["exit_code"],
         stdout=bytes(output["stdout"]),
         stderr=bytes(output["stderr"]),
@@ -100,7 +100,7 @@ def put_file(client: Client, name: str, source: str, path: str, mode: int = 0o64
 
 def put_bytes(client: Client, name: str, data: bytes, path: str, mode: int = 0o644) -> GuestFile:
     """Like `put_file`, for content in memory."""
-    with writing(tempfile.gettempdir()), tempfile.NamedTemporaryFile() as source:
+    with convert_write_errors(tempfile.gettempdir()), tempfile.NamedTemporaryFile() as source:
         source.write(data)
         source.flush()
         return put_file(client, name, source.name, path, mode)
@@ -124,7 +124,7 @@ def read_file(client: Client, name: str, path: str, write: Callable[[bytes], obj
         return GuestFile(last["size_bytes"], last["mode"], last["sha256"])
 
     request = {"name": name, "path": path}
-    return client.stream("VmService/CopyFromVm", request, receive, COPY_SILENCE_SECONDS, once=True)
+    return client.stream("VmService/CopyFromVm", request, receive, COPY_IDLE_TIMEOUT_SECONDS, once=True)
 
 
 def fetch_file(
@@ -134,10 +134,10 @@ def fetch_file(
 
     :param mode: by default the guest's, reduced by `local_mode`.
     """
-    with replacing(destination) as target:
+    with atomic_write(destination) as target:
 
         def write(data: bytes) -> None:
-            with writing(destination):  # otherwise the client would report a connection error
+            with convert_write_errors(destination):  # otherwise the client would report a connection error
                 target.write(data)
 
         found = read_file(client, name, path, write)

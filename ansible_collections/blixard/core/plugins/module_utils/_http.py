@@ -23,7 +23,7 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import (
 )
 from ansible_collections.blixard.core.plugins.module_utils._ssh import SshConnection
 
-SPOKEN = ("unix", "https", "ssh")
+SUPPORTED_SCHEMES = ("unix", "https", "ssh")
 CHUNK_BYTES = 1 << 20
 LINE_BYTES = 65537
 CONTINUE_SECONDS = 5.0
@@ -45,14 +45,14 @@ class Endpoint:
     def is_unix(self):
         return self.scheme == "unix"
 
-    def explain(self, error):
+    def to_api_error(self, error):
         """Return the ApiError for an OSError at this endpoint."""
         if self.is_unix:
             return from_unix(error, self.path, self.text)
         return from_tls(error, self.text)
 
 
-def read_endpoints(texts):
+def parse_endpoints(texts):
     """Parse endpoint addresses, and drop the endpoints whose transport is not HTTP.
 
     :raises ApiError: invalid_argument with field ``endpoint``, if an address is invalid or none is left.
@@ -63,13 +63,13 @@ def read_endpoints(texts):
         addresses = read_all(",".join(texts))
     except AddressError as error:
         raise ApiError("invalid_argument", str(error), field="endpoint") from None
-    spoken = [Endpoint(address) for address in addresses if address.scheme in SPOKEN]
-    if not spoken:
+    supported = [Endpoint(address) for address in addresses if address.scheme in SUPPORTED_SCHEMES]
+    if not supported:
         message = "{0} is not supported by this collection: add an endpoint with {1}://".format(
-            addresses[0], ":// or ".join(SPOKEN)
+            addresses[0], ":// or ".join(SUPPORTED_SCHEMES)
         )
         raise ApiError("invalid_argument", message, field="endpoint")
-    return spoken
+    return supported
 
 
 class _UnixConnection(http.client.HTTPConnection):
@@ -144,7 +144,7 @@ def upload(connection, target, headers, path, size, offset=0):
     connection.putheader("Content-Length", str(size - offset))
     connection.putheader("Expect", "100-continue")
     connection.endheaders()
-    refusal = _refusal(connection.sock)
+    refusal = _early_response(connection.sock)
     if refusal is not None:
         return refusal
     try:
@@ -170,7 +170,7 @@ def _send_file(connection, path, size, offset):
             left -= len(data)
 
 
-def _refusal(sock):
+def _early_response(sock):
     """Return the server's early final response, or None after ``100 Continue`` or a timeout."""
     # Unbuffered: a buffered reader could swallow bytes that belong to the next response.
     raw = sock.makefile("rb", buffering=0)
@@ -224,7 +224,7 @@ def file_size(path):
         with open(path, "rb") as source:
             return os.fstat(source.fileno()).st_size
     except OSError as error:
-        raise _unreadable(path, error) from error
+        raise _read_error(path, error) from error
 
 
 def file_sha256(path):
@@ -244,11 +244,11 @@ def file_hash(path, algorithm, count=sys.maxsize):
                 digest.update(data)
                 count -= len(data)
     except OSError as error:
-        raise _unreadable(path, error) from error
+        raise _read_error(path, error) from error
     return digest.hexdigest()
 
 
-def _unreadable(path, error):
+def _read_error(path, error):
     # A task can run on the controller or on a target, so name the host.
     message = "cannot read {0} on {1}: {2}".format(path, socket.gethostname(), error.strerror)
     return ApiError("invalid_argument", message, field="path")

@@ -8,16 +8,16 @@ from __future__ import annotations
 
 import json
 
-from ansible_collections.blixard.core.plugins.module_utils._checksums import is_url, resolved
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, naming
+from ansible_collections.blixard.core.plugins.module_utils._checksums import is_url, resolve_checksum
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
 from ansible_collections.blixard.core.plugins.module_utils._http import file_hash, file_size
-from ansible_collections.blixard.core.plugins.module_utils._text import megabytes, text_map
+from ansible_collections.blixard.core.plugins.module_utils._text import megabytes, string_map
 
-WATCH_SILENCE_SECONDS = 90.0
+WATCH_IDLE_TIMEOUT_SECONDS = 90.0
 """Idle timeout. A node sends an update on watched transfers at least three times a minute."""
-IMPORT_SILENCE_SECONDS = 300.0
+IMPORT_IDLE_TIMEOUT_SECONDS = 300.0
 """Idle timeout. A node reports the progress of an import far more often than this."""
-RESUMED_BYTES_MIN = 4 << 20
+RESUMABLE_BYTES_MIN = 4 << 20
 """Smaller uploads are not resumable: the node keeps no partial data for them."""
 
 _LOGIN = {"url_username": "username", "url_password": "password", "url_headers": "headers"}
@@ -28,36 +28,36 @@ def ensure(client, params, check_mode):
 
     :raises ApiError: if an option is invalid or an API call fails.
     """
-    params = resolved(params)
+    params = resolve_checksum(params)
     for option in _LOGIN:
         if params[option] and not params["url"] and params["state"] == "present":
             raise ApiError("invalid_argument", "requires the option url", field=option)
     if params["state"] == "absent":
-        return _absent(client, params, check_mode)
-    result = _present(client, params, check_mode)
-    brought = result.pop("brought", False)
-    if not _placing(params) or check_mode:
+        return _ensure_absent(client, params, check_mode)
+    result = _ensure_present(client, params, check_mode)
+    imported = result.pop("brought", False)
+    if not _placement_fields(params) or check_mode:
         return result
-    if brought:
-        result = _placed(client, params, result)
-    return _spread(client, params, result) if params["wait"] else result
+    if imported:
+        result = _apply_placement(client, params, result)
+    return _wait_for_replicas(client, params, result) if params["wait"] else result
 
 
-def _present(client, params, check_mode):
+def _ensure_present(client, params, check_mode):
     if params["controller_path"]:
-        with naming({"path": "controller_path"}):
+        with map_error_fields({"path": "controller_path"}):
             return _from_path(client, dict(params, path=params["controller_path"]), check_mode)
     if params["path"]:
         return _from_path(client, params, check_mode)
     if is_url(params["checksum"]):  # only the node reads the checksum list
         return (_from_url if check_mode else _from_node)(client, params, check_mode)
-    if _sums(params):
-        return _from_node_checked(client, params, check_mode)
+    if _checksum_fields(params):
+        return _from_node_with_checksum(client, params, check_mode)
     if params["url"]:
         return _from_url(client, params, check_mode)
     if params["node_path"]:
         return _from_node(client, params, check_mode)
-    return _as_recorded(client, params, check_mode)
+    return _update_existing(client, params, check_mode)
 
 
 def info(client, params):
@@ -70,7 +70,7 @@ def info(client, params):
     return {"changed": False, "images": images, "msg": count}
 
 
-def _absent(client, params, check_mode):
+def _ensure_absent(client, params, check_mode):
     reply = client.call(
         "VmImageService/ApplyVmImage", dict(_identity(params), absent=True, dry_run=check_mode)
     )
@@ -81,23 +81,23 @@ def _absent(client, params, check_mode):
     return _result(params, reply, None, "{0} {1}".format(_label(params), text))
 
 
-def _as_recorded(client, params, check_mode):
+def _update_existing(client, params, check_mode):
     """Update an image for which no source is given. The image must exist."""
     image = _lookup(client, params)
     if image is None:
         message = "there is no image {0}: set path, node_path or url".format(_label(params))
         raise ApiError("not_found", message, field="name")
-    reply = _apply(client, params, dict(_wanted(params), sha256=image["sha256"]), check_mode)
-    return _compared(params, reply, image["sha256"], image["size_bytes"], check_mode)
+    reply = _apply(client, params, dict(_desired_fields(params), sha256=image["sha256"]), check_mode)
+    return _compared_result(params, reply, image["sha256"], image["size_bytes"], check_mode)
 
 
 def _apply(client, params, wanted, check_mode):
     """Call ApplyVmImage, including the replica placement."""
-    request = dict(wanted, dry_run=check_mode, **_placing(params))
+    request = dict(wanted, dry_run=check_mode, **_placement_fields(params))
     return client.call("VmImageService/ApplyVmImage", request)
 
 
-def _placing(params):
+def _placement_fields(params):
     """Return the API fields for replica placement, or an empty dict if no placement option is set."""
     fields = {"replicas": "replicas", "pinned": "pins", "prefetched": "prefetch"}
     placement = {field: params[option] for option, field in fields.items() if params[option] is not None}
@@ -109,7 +109,7 @@ def _placing(params):
     return {"placing": placement, "placing_mask": sorted(placement)}
 
 
-def _placed(client, params, result):
+def _apply_placement(client, params, result):
     """Apply the replica placement to the new record of a just imported image."""
     image = result["image"]
     reply = _apply(client, params, dict(_identity(params), sha256=image["sha256"]), False)
@@ -119,12 +119,12 @@ def _placed(client, params, result):
     return dict(result, image=reply["image"])
 
 
-def _spread(client, params, result):
+def _wait_for_replicas(client, params, result):
     """Wait until all image replicas are complete, and report the bytes sent by each node."""
     before = result["image"]["holders"]
     request = dict(_identity(params), until_done=True, timeout_seconds=params["wait_timeout"])
     method = "VmImageService/WatchImageTransfers"
-    last = client.final(method, request, silence=WATCH_SILENCE_SECONDS)
+    last = client.stream_last(method, request, idle_timeout=WATCH_IDLE_TIMEOUT_SECONDS)
     transfers = last["transfers"] if last else []
     for pending in sorted(transfers, key=lambda pending: not pending["problem"]):
         if pending["reason"]:
@@ -146,39 +146,39 @@ def _spread(client, params, result):
 
 
 def _from_path(client, params, check_mode):
-    size, sums = file_size(params["path"]), _sums(params)
-    wanted = dict(_wanted(params), size_bytes=size)
+    size, sums = file_size(params["path"]), _checksum_fields(params)
+    wanted = dict(_desired_fields(params), size_bytes=size)
     wanted.update(sums or {"sha256": file_hash(params["path"], "sha256")})
     # With a checksum, hash the file only for a new image: the checksum may belong to an older image.
     reply = _apply(client, params, wanted, check_mode or bool(sums))
     if sums and _is_new(reply) and (check_mode or not reply["needs_content"]):
-        checked(params["path"], params)
+        verify_checksum(params["path"], params)
     if sums and not check_mode and reply["changed"] and not reply["needs_content"]:
         reply = _apply(client, params, wanted, False)
     if reply["needs_content"] and not check_mode:
         sent = _upload(client, dict(wanted, **_format(params)), params["path"], size)
-        return _brought(params, reply, sent, *_told(sent, wanted, size))
-    return _compared(params, reply, *_told(reply, wanted, size), check_mode=check_mode)
+        return _imported_result(params, reply, sent, *_reported_hash_and_size(sent, wanted, size))
+    return _compared_result(params, reply, *_reported_hash_and_size(reply, wanted, size), check_mode=check_mode)
 
 
 def _upload(client, request, path, size):
     """Upload a file, resuming an interrupted upload if possible."""
     method = "VmImageService/UploadVmImage"
-    silence = 6.0 * (600 + (size >> 20))  # the time a node may take to unpack the file
-    kept = _kept(client, request) if size > RESUMED_BYTES_MIN else None
+    idle_timeout = 6.0 * (600 + (size >> 20))  # the time a node may take to unpack the file
+    kept = _partial_upload(client, request) if size > RESUMABLE_BYTES_MIN else None
     if kept is not None:
         request, offset = dict(request, resumable=True), kept["kept_bytes"]
         if 0 < offset <= size and file_hash(path, "sha256", offset) == kept["kept_sha256"]:
             rest = dict(request, offset_bytes=offset, offset_sha256=kept["kept_sha256"])
             try:
-                return client.upload(method, rest, path, size, offset, silence)
+                return client.upload(method, rest, path, size, offset, idle_timeout)
             except ApiError as error:
                 if error.field != "offset_bytes":
                     raise
-    return client.upload(method, request, path, size, silence=silence)
+    return client.upload(method, request, path, size, idle_timeout=idle_timeout)
 
 
-def _kept(client, request):
+def _partial_upload(client, request):
     """Return the node's partial upload, or None if the node does not report it, as with older versions."""
     try:
         return client.call("VmImageService/GetVmImageUpload", _identity(request))
@@ -188,7 +188,7 @@ def _kept(client, request):
         return None
 
 
-def checked(path, params):
+def verify_checksum(path, params):
     """Hash a file and return its checksum as an option.
 
     :raises ApiError: if `params` expect a different checksum.
@@ -201,12 +201,12 @@ def checked(path, params):
     return {field: found}
 
 
-def _sums(params):
+def _checksum_fields(params):
     """Return the API fields for the source's expected checksum."""
     return {field: params[field] for field in ("sha256", "checksum") if params[field]}
 
 
-def _told(reply, wanted, size):
+def _reported_hash_and_size(reply, wanted, size):
     """Return the hash and size to report: of the converted image if there is one, otherwise of the source."""
     image = reply["image"]
     if image and image.get("source"):
@@ -214,9 +214,9 @@ def _told(reply, wanted, size):
     return wanted.get("sha256", ""), size
 
 
-def _from_node_checked(client, params, check_mode):
+def _from_node_with_checksum(client, params, check_mode):
     """Import a source with a checksum. For a new image the node reads the source even if it has matching content."""
-    wanted = dict(_wanted(params), **_sums(params))
+    wanted = dict(_desired_fields(params), **_checksum_fields(params))
     source = params["node_path"] or params["url"]
     reply = _apply(client, params, wanted, check_mode or bool(source))
     unread = bool(source) and _is_new(reply)
@@ -225,9 +225,9 @@ def _from_node_checked(client, params, check_mode):
     if (unread or reply["needs_content"]) and not check_mode:
         done = _import(client, params)
         image = done["image"]
-        return _brought(params, reply, done, image["sha256"], image["size_bytes"])
+        return _imported_result(params, reply, done, image["sha256"], image["size_bytes"])
     size = reply["image"]["size_bytes"] if reply["image"] else 0
-    return _compared(params, reply, *_told(reply, wanted, size), check_mode=check_mode)
+    return _compared_result(params, reply, *_reported_hash_and_size(reply, wanted, size), check_mode=check_mode)
 
 
 def _from_node(client, params, check_mode):
@@ -237,53 +237,53 @@ def _from_node(client, params, check_mode):
         done = _import(client, params)
         image = done["image"]
         reply = {"changed": done["changed"], "before": _yaml(before), "after": _yaml(image)}
-        return _brought(params, reply, done, image["sha256"], image["size_bytes"])
+        return _imported_result(params, reply, done, image["sha256"], image["size_bytes"])
     if before is None:
         reply = {
             "changed": True,
             "before": "",
-            "after": _yaml(dict(_wanted(params), node_path=params["node_path"])),
+            "after": _yaml(dict(_desired_fields(params), node_path=params["node_path"])),
         }
         return _result(params, reply, None, "{0} would be imported".format(_label(params)))
-    reply = _apply(client, params, dict(_wanted(params), sha256=before["sha256"]), True)
-    return _compared(params, reply, before["sha256"], before["size_bytes"], True)
+    reply = _apply(client, params, dict(_desired_fields(params), sha256=before["sha256"]), True)
+    return _compared_result(params, reply, before["sha256"], before["size_bytes"], True)
 
 
 def _from_url(client, params, check_mode):
     """Import from a URL. Without a checksum, an existing image is assumed to match the URL's content."""
     before = _lookup(client, params)
     if before is not None:
-        wanted = dict(_wanted(params), sha256=before["sha256"])
+        wanted = dict(_desired_fields(params), sha256=before["sha256"])
         reply = _apply(client, params, wanted, check_mode)
         if not reply["needs_content"] or check_mode:
-            return _compared(params, reply, before["sha256"], before["size_bytes"], check_mode)
+            return _compared_result(params, reply, before["sha256"], before["size_bytes"], check_mode)
     if check_mode:
-        reply = {"changed": True, "before": "", "after": _yaml(_wanted(params))}
+        reply = {"changed": True, "before": "", "after": _yaml(_desired_fields(params))}
         return _result(params, reply, None, "{0} would be downloaded".format(_label(params)))
     done = _import(client, params)
     image = done["image"]
     reply = {"before": _yaml(before), "after": _yaml(image)}
-    return _brought(params, reply, done, image["sha256"], image["size_bytes"])
+    return _imported_result(params, reply, done, image["sha256"], image["size_bytes"])
 
 
 def _import(client, params):
     """Make the node import its file or the URL, and return the last progress item."""
-    request = dict(_wanted(params), **_format(params))
-    request.update(_sums(params))
+    request = dict(_desired_fields(params), **_format(params))
+    request.update(_checksum_fields(params))
     if params["url"]:
         method = "VmImageService/FetchVmImage"
         request["url"] = params["url"]
         request.update({field: params[option] for option, field in _LOGIN.items() if params[option]})
         if "headers" in request:
-            request["headers"] = text_map("url_headers", request["headers"])
+            request["headers"] = string_map("url_headers", request["headers"])
     elif params["node_path"]:
         method = "VmImageService/ShareVmImage"
         request["path"] = params["node_path"]
     else:
         message = "the cluster does not have this content: set path, controller_path, node_path or url"
         raise ApiError("invalid_argument", message, field="path")
-    with naming(dict({field: option for option, field in _LOGIN.items()}, path="node_path")):
-        last = client.final(method, request, silence=IMPORT_SILENCE_SECONDS)
+    with map_error_fields(dict({field: option for option, field in _LOGIN.items()}, path="node_path")):
+        last = client.stream_last(method, request, idle_timeout=IMPORT_IDLE_TIMEOUT_SECONDS)
     if last is None or last["phase"] != "done":
         message = "the node ended the import without reporting completion"
         raise ApiError("internal", message, endpoint=", ".join(params["endpoint"]))
@@ -303,10 +303,10 @@ def _identity(params):
     return {"name": params["name"], "version": params["version"]}
 
 
-def _wanted(params):
+def _desired_fields(params):
     wanted = _identity(params)
     if params["metadata"] is not None:
-        wanted["metadata"] = text_map("metadata", params["metadata"])
+        wanted["metadata"] = string_map("metadata", params["metadata"])
     if params["tenant"] is not None:
         wanted["tenant"] = params["tenant"]
     return wanted
@@ -320,8 +320,8 @@ def _label(params):
     return "{0}:{1}".format(params["name"], params["version"])
 
 
-def _brought(params, compared, sent, sha256, size):
-    text = "{0}, sha256 {1}…{2}".format(megabytes(size), sha256[:4], _same(sent))
+def _imported_result(params, compared, sent, sha256, size):
+    text = "{0}, sha256 {1}…{2}".format(megabytes(size), sha256[:4], _duplicate_note(sent))
     reply = dict(compared, changed=sent["changed"], warnings=sent.get("warnings"))
     if sent["image"].get("source") and not reply["before"]:  # the predicted diff describes the source
         reply["after"] = _yaml(sent["image"])
@@ -329,7 +329,7 @@ def _brought(params, compared, sent, sha256, size):
     return dict(result, brought=True)
 
 
-def _compared(params, reply, sha256, size, check_mode):
+def _compared_result(params, reply, sha256, size, check_mode):
     changed = reply["changed"] or reply["needs_content"]
     text = megabytes(size) if size else _label(params)
     if sha256:
@@ -338,7 +338,7 @@ def _compared(params, reply, sha256, size, check_mode):
         text += " is already present"
     elif check_mode:
         text += " would be {0}".format("imported" if reply["needs_content"] else "updated")
-    text += _same(reply)
+    text += _duplicate_note(reply)
     return _result(params, dict(reply, changed=changed), reply["image"], text)
 
 
@@ -347,7 +347,7 @@ def _is_new(reply):
     return reply["changed"] and not reply["before"]
 
 
-def _same(reply):
+def _duplicate_note(reply):
     """Return a message suffix that names an existing image with the same content, if any."""
     other = reply.get("same_as")
     return ", same content as {0} and stored only once".format(other) if other else ""

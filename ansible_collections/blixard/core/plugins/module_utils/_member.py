@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import time
 
-from ansible_collections.blixard.core.plugins.module_utils._change import change
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 
-LOOK_SECONDS = 0.2
+POLL_SECONDS = 0.2
 """Polling interval. The API has no call that waits for a member."""
 
 
@@ -22,9 +22,9 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     :raises ApiError: if an option is invalid or an API call fails.
     """
     name = params["name"]
-    member = _member(client, name)
+    member = _find_member(client, name)
     if params["state"] == "absent":
-        result = dict(change(f"member {name}", member and _shown(member), None, check_mode), member=None)
+        result = dict(change_result(f"member {name}", member and _diff_fields(member), None, check_mode), member=None)
         if member and not check_mode:
             request = {"name": name, "data_lost": params["data_lost"]}
             reply = client.call("MemberService/RemoveMember", request, params["wait_timeout"])
@@ -32,47 +32,53 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
                 result["warnings"] = reply["warnings"]
         return result
     if member is None:
-        missing = ApiError("not_found", f"{name} is not a member of the cluster: add hosts with the playbook blixard.core.bootstrap", field="name")
+        missing = ApiError(
+            "not_found",
+            f"{name} is not a member of the cluster: add hosts with the playbook blixard.core.bootstrap",
+            field="name",
+        )
         if check_mode:
-            return missing.foreseen(f"member {name}")
+            return missing.check_mode_result(f"member {name}")
         raise missing
     wanted = {"role": params["role"] or member["role"], "leads": params["leader"] or member["leads"]}
     if wanted["role"] != "voter":
         if params["leader"]:
-            raise ApiError("invalid_argument", f"only a voter can be the leader: set role=voter for {name}", field="leader")
+            raise ApiError(
+                "invalid_argument", f"only a voter can be the leader: set role=voter for {name}", field="leader"
+            )
         wanted["leads"] = False
-    result = dict(change(f"member {name}", _shown(member), wanted, check_mode), member=member)
+    result = dict(change_result(f"member {name}", _diff_fields(member), wanted, check_mode), member=member)
     if check_mode:
         return result
     if wanted["role"] != member["role"]:
         client.call("MemberService/SetMemberRole", {"name": name, "role": wanted["role"]})
     try:
         if params["role"] and params["wait"] or params["leader"]:
-            member = _settled(client, name, params["wait_timeout"])
+            member = _wait_for_role(client, name, params["wait_timeout"])
         if params["leader"] and not member["leads"]:
             client.call("MemberService/TransferLeadership", {"name": name})
     except ApiError as error:
-        raise error.after(result)
-    return dict(result, member=_member(client, name))
+        raise error.with_partial(result)
+    return dict(result, member=_find_member(client, name))
 
 
-def _member(client: Client, name: str) -> dict | None:
+def _find_member(client: Client, name: str) -> dict | None:
     members = client.call("MemberService/ListMembers", {})["members"]
     return next((member for member in members if member["name"] == name), None)
 
 
-def _shown(member: dict) -> dict:
+def _diff_fields(member: dict) -> dict:
     return {"role": member["role"], "leads": member["leads"]}
 
 
-def _settled(client: Client, name: str, seconds: float) -> dict:
+def _wait_for_role(client: Client, name: str, seconds: float) -> dict:
     """Wait until the member's voting status matches its role, and return the member.
 
     A new voter must catch up first.
     """
     end = time.monotonic() + seconds
     while True:
-        member = _member(client, name)
+        member = _find_member(client, name)
         if member is None:
             raise ApiError("not_found", f"{name} was removed while the task was waiting", field="name")
         if member["votes"] == (member["role"] == "voter"):
@@ -80,4 +86,4 @@ def _settled(client: Client, name: str, seconds: float) -> dict:
         if time.monotonic() >= end:
             has = "is still voting" if member["votes"] else "is not voting yet"
             raise ApiError("deadline_exceeded", f"{name} {has} after {seconds:g} s; its state is {member['state']}")
-        time.sleep(LOOK_SECONDS)
+        time.sleep(POLL_SECONDS)

@@ -24,30 +24,30 @@ def ensure(client, params, check_mode):
     :raises ApiError: with the result so far in `partial` once a migration has started.
     """
     name = params["name"]
-    under_way = _under_way(client, params)
-    if under_way is not None:
-        result = _result(params, under_way, changed=False)
-        result["msg"] = "{0} is already migrating to {1}".format(name, under_way["target"])
-        return result if check_mode else _waited(client, params, result)
+    in_progress = _running_migration(client, params)
+    if in_progress is not None:
+        result = _result(params, in_progress, changed=False)
+        result["msg"] = "{0} is already migrating to {1}".format(name, in_progress["target"])
+        return result if check_mode else _wait_for_migration(client, params, result)
     try:
         here = client.call(VM, {"name": name})["vm"]["node"]
         if here == params["node"]:
-            return _there(params)
+            return _unchanged_result(params)
         operation = client.call(MIGRATE, _request(params, check_mode))["operation"]
     except ApiError as error:
         if not check_mode:
             raise
         unknown = {"operation": None, "node": params["node"] or "", "diff": _diff(name, "", "")}
-        return dict(unknown, **error.foreseen(name))
+        return dict(unknown, **error.check_mode_result(name))
     result = _result(params, operation, changed=True)
     if check_mode:
-        result["msg"] = _plan(operation)
+        result["msg"] = _plan_message(operation)
         return result
     result["msg"] = "{0} is migrating to {1}".format(name, operation["target"])
-    return _waited(client, params, result)
+    return _wait_for_migration(client, params, result)
 
 
-def _under_way(client, params):
+def _running_migration(client, params):
     """Return the running migration of the VM to the requested node, or None."""
     found = client.call(LIST, {"vm_name": params["name"], "running": True})["operations"]
     wanted = (operation for operation in found if params["node"] in (None, operation["target"]))
@@ -67,26 +67,26 @@ def _request(params, check_mode):
     }
 
 
-def _waited(client, params, result):
+def _wait_for_migration(client, params, result):
     """Wait for the migration to end if `wait` is set, and return the result."""
     if not params["wait"]:
         return result
     request = {"id": result["operation"]["id"], "wait_seconds": params["wait_timeout"]}
     try:
-        patience = params["wait_timeout"] + WAIT_MARGIN_SECONDS
-        operation = client.call(GET, request, timeout=patience)["operation"]
+        timeout = params["wait_timeout"] + WAIT_MARGIN_SECONDS
+        operation = client.call(GET, request, timeout=timeout)["operation"]
         result["operation"] = operation
         if operation["state"] != "completed":
             result.update(changed=False, node=operation["source"])
-            raise ApiError("failed_precondition", _failure(operation))
+            raise ApiError("failed_precondition", _failure_message(operation))
     except ApiError as error:
         error.partial = result
         raise
-    result["msg"] = _outcome(operation)
+    result["msg"] = _success_message(operation)
     return result
 
 
-def _there(params):
+def _unchanged_result(params):
     node = params["node"]
     return {
         "changed": False,
@@ -117,7 +117,7 @@ def _diff(name, before, after):
     }
 
 
-def _plan(operation):
+def _plan_message(operation):
     """Return the check mode message, with size and duration if known."""
     text = "{name} would migrate from {source} to {target}".format(**operation)
     size, seconds = operation["progress"]["bytes_total"], operation["seconds_left"]
@@ -127,17 +127,17 @@ def _plan(operation):
     return text
 
 
-def _outcome(operation):
+def _success_message(operation):
     seconds = (operation["since_ms"] - operation["created_at_ms"]) / 1000
     text = "{name} migrated from {source} to {target} in ".format(**operation)
     text += "{0:.1f} s".format(seconds)
-    still = operation["progress"]["downtime_ms"]
-    if operation["way"] == "live" and still:
-        text += "; downtime {0:.2f} s".format(still / 1000)
+    downtime_ms = operation["progress"]["downtime_ms"]
+    if operation["way"] == "live" and downtime_ms:
+        text += "; downtime {0:.2f} s".format(downtime_ms / 1000)
     return text
 
 
-def _failure(operation):
+def _failure_message(operation):
     ended = "failed" if operation["state"] == "failed" else "was cancelled"
     text = "{name} stays on {source}: the migration to {target} ".format(**operation) + ended
     return "{0}: {1}".format(text, operation["message"]) if operation["message"] else text

@@ -21,7 +21,7 @@ class UrlModule(AnsibleModule):
         super().log(*without_secrets([msg, log_args], url_secrets(self.params)))
 
 
-def finish(module: AnsibleModule, perform: Callable[..., dict], *more: Any) -> None:
+def run_and_exit(module: AnsibleModule, perform: Callable[..., dict], *more: Any) -> None:
     """End the module with the result or the error of ``perform(client, params, *more)``."""
     try:
         result = perform(client_for(module.params), module.params, *more)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._nodes import LIST
-from ansible_collections.blixard.core.plugins.module_utils._text import counted
+from ansible_collections.blixard.core.plugins.module_utils._text import format_count
 
 BUILT_IN = ("user", "nat")
 
@@ -27,4 +27,4 @@ def info(client: Client, params: dict) -> dict:
         if not params["name"] or name == params["name"]
     ]
     networks = [network for network in networks if not params["node"] or params["node"] in network["nodes"]]
-    return {"changed": False, "networks": networks, "msg": counted(len(networks), "network")}
+    return {"changed": False, "networks": networks, "msg": format_count(len(networks), "network")}

@@ -11,15 +11,15 @@ import time
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._nodes import LIST
 from ansible_collections.blixard.core.plugins.module_utils._operation import (
-    several,
-    took,
+    running_multi_vm_operation,
+    duration_seconds,
     wait_for,
 )
 from ansible_collections.blixard.core.plugins.module_utils._text import binary_size
 
 CORDON, UNCORDON = "NodeService/CordonNode", "NodeService/UncordonNode"
 DRAIN, RETURN = "NodeService/DrainNode", "NodeService/ReturnVms"
-MOVES = ("live", "offline", "restart")
+MIGRATION_WAYS = ("live", "offline", "restart")
 
 
 def ensure(client, params, check_mode):
@@ -27,11 +27,11 @@ def ensure(client, params, check_mode):
 
     :raises ApiError: with the result so far in `partial` once an operation has started.
     """
-    run = {"active": _active, "cordoned": _cordoned, "drained": _drained}[params["state"]]
-    return run(client, params, check_mode, _node(client, params["name"]))
+    run = {"active": _activate, "cordoned": _cordon, "drained": _drain}[params["state"]]
+    return run(client, params, check_mode, _get_node(client, params["name"]))
 
 
-def _node(client, name):
+def _get_node(client, name):
     nodes = client.call(LIST, {})["nodes"]
     node = next((candidate for candidate in nodes if candidate["name"] == name), None)
     if node is None:
@@ -43,7 +43,7 @@ def _node(client, name):
     return node
 
 
-def _cordoned(client, params, check_mode, node):
+def _cordon(client, params, check_mode, node):
     name, reason = params["name"], params["reason"]
     if node["state"] != "active" and reason in (None, node["reason"]):
         return _result(node, node["state"], False, "{0} is already cordoned".format(name))
@@ -53,10 +53,10 @@ def _cordoned(client, params, check_mode, node):
     reply = client.call(CORDON, {"name": name, "reason": reason or ""})
     notes = reply.get("warnings", ())
     result = _result(node, after, True, "{0} is cordoned".format(name), notes=notes, reason=reason)
-    return dict(result, node=_node(client, name))
+    return dict(result, node=_get_node(client, name))
 
 
-def _drained(client, params, check_mode, node):
+def _drain(client, params, check_mode, node):
     name = params["name"]
     if node["state"] == "drained":
         return _result(node, "drained", False, "{0} is already drained".format(name))
@@ -66,25 +66,25 @@ def _drained(client, params, check_mode, node):
         "unmovable": params["unmovable"],
         "force": params["force"],
     }
-    operation, changed, notes = _begin(client, DRAIN, request, params, check_mode)
+    operation, changed, notes = _start_operation(client, DRAIN, request, params, check_mode)
     if check_mode:
         changed = node["state"] == "active" or any(step["way"] != "leave" for step in _steps(operation))
     result = _result(node, "drained", changed, "", operation, notes, params["reason"])
     if check_mode:
-        expected = _expected(operation) if operation else "no guest is running"
+        expected = _estimate_message(operation) if operation else "no guest is running"
         result["msg"] = "{0} would be drained: {1}".format(name, expected)
     elif operation and not params["wait"]:
         result["msg"] = "{0} is being drained".format(name)
     else:
-        operation = _finished(client, params, result)
-        done = _done(operation, "migrated") if operation else "no guest was running"
+        operation = _wait_for_completion(client, params, result)
+        done = _success_message(operation, "migrated") if operation else "no guest was running"
         result["msg"] = "{0} is drained: {1}".format(name, done)
-        result["node"] = _node(client, name)
-    result["msg"] = "\n".join([result["msg"], *_lines(operation)])
+        result["node"] = _get_node(client, name)
+    result["msg"] = "\n".join([result["msg"], *_step_lines(operation)])
     return result
 
 
-def _active(client, params, check_mode, node):
+def _activate(client, params, check_mode, node):
     name, out = params["name"], node["state"] != "active"
     text = "{0} {1} active".format(name, "is already" if not out else "would be" if check_mode else "is")
     if params["return_vms"] == "none":
@@ -94,22 +94,22 @@ def _active(client, params, check_mode, node):
         return result
     # Uncordon and return the VMs in one call. Otherwise another playbook could migrate a VM home in between.
     request = {"name": name, "which": params["return_vms"], "uncordon": True}
-    operation, changed, notes = _begin(client, RETURN, request, params, check_mode)
+    operation, changed, notes = _start_operation(client, RETURN, request, params, check_mode)
     result = _result(node, "active", changed or out, text, operation, notes)
     if not check_mode:
-        result["node"] = _node(client, name)
+        result["node"] = _get_node(client, name)
     if operation and check_mode:
-        result["msg"] += "; {0} would migrate back".format(_expected(operation))
+        result["msg"] += "; {0} would migrate back".format(_estimate_message(operation))
     elif operation and not params["wait"]:
         result["msg"] += "; its VMs are migrating back"
     elif operation:
-        operation = _finished(client, params, result)
-        result["msg"] += "; " + _done(operation, "migrated back")
-    result["msg"] = "\n".join([result["msg"], *_lines(operation)])
+        operation = _wait_for_completion(client, params, result)
+        result["msg"] += "; " + _success_message(operation, "migrated back")
+    result["msg"] = "\n".join([result["msg"], *_step_lines(operation)])
     return result
 
 
-def _begin(client, method, request, params, check_mode):
+def _start_operation(client, method, request, params, check_mode):
     """Start a multi-VM operation. Return the operation (or None), whether anything changed, and the warnings.
 
     Only one multi-VM operation runs at a time. With `wait`, attach to an equivalent running operation, or wait for a
@@ -124,9 +124,9 @@ def _begin(client, method, request, params, check_mode):
     )
     end, refused = time.monotonic() + params["wait_timeout"], False
     while True:
-        other = several(client) if waits else None
+        other = running_multi_vm_operation(client) if waits else None
         if other is not None:
-            if _does(other, method, name):
+            if _is_same_operation(other, method, name):
                 return other, False, other["notes"]
             wait_for(client, other, end)
             continue
@@ -136,20 +136,20 @@ def _begin(client, method, request, params, check_mode):
             # An error without a field may be a race with an operation that just started or ended.
             if not waits or refused or error.code != "failed_precondition" or error.field:
                 raise
-            refused = several(client) is None
+            refused = running_multi_vm_operation(client) is None
             continue
         operation = reply["operation"]
         notes = [*reply["warnings"], *(operation["notes"] if operation else ())]
         return operation, reply["changed"], list(dict.fromkeys(notes))
 
 
-def _does(operation, method, name):
+def _is_same_operation(operation, method, name):
     if method == DRAIN:
         return (operation["kind"], operation["source"]) == ("drain_node", name)
     return (operation["kind"], operation["target"]) == ("return_vms", name)
 
 
-def _finished(client, params, result):
+def _wait_for_completion(client, params, result):
     """Wait for the operation in `result` to end, and return it.
 
     :raises ApiError: if the operation does not complete.
@@ -161,7 +161,7 @@ def _finished(client, params, result):
         end = time.monotonic() + params["wait_timeout"]
         result["operation"] = operation = wait_for(client, operation, end)
         if operation["state"] != "completed":
-            raise ApiError("failed_precondition", _failure(params["name"], operation))
+            raise ApiError("failed_precondition", _failure_message(params["name"], operation))
     except ApiError as error:
         error.partial = result
         raise
@@ -170,7 +170,7 @@ def _finished(client, params, result):
 
 def _result(node, state, changed, msg, operation=None, notes=(), reason=None):
     header = "node " + node["name"]
-    moves = [step for step in _steps(operation) if step["way"] in MOVES]
+    moves = [step for step in _steps(operation) if step["way"] in MIGRATION_WAYS]
     before, after = ["state: " + node["state"]], ["state: " + (state if changed else node["state"])]
     new_reason = "" if state == "active" else (changed and reason) or node["reason"]
     before += ["reason: " + node["reason"]] if node["reason"] else []
@@ -198,13 +198,13 @@ def _steps(operation):
     return operation["steps"] if operation else []
 
 
-def _lines(operation):
+def _step_lines(operation):
     """Return one message line per VM."""
-    return [_line(step) for step in _steps(operation)]
+    return [_step_line(step) for step in _steps(operation)]
 
 
-def _line(step):
-    if step["way"] in MOVES:
+def _step_line(step):
+    if step["way"] in MIGRATION_WAYS:
         text = "{0} to {1}".format(step["name"], step["target"] or "a node selected at that time")
         return text + (": " + binary_size(step["bytes"]) if step["bytes"] else "")
     words = {
@@ -216,23 +216,23 @@ def _line(step):
     return "{0}: {1}".format(text, step["reason"]) if step["reason"] else text
 
 
-def _expected(operation):
-    text = _count(operation)
+def _estimate_message(operation):
+    text = _count_migrations(operation)
     size = sum(step["bytes"] for step in operation["steps"])
     text += ", " + binary_size(size) if size else ""
     return text + (", about {0} s".format(operation["seconds_left"]) if operation["seconds_left"] else "")
 
 
-def _done(operation, verb):
-    return "{0} {1} in {2:.1f} s".format(_count(operation), verb, took(operation))
+def _success_message(operation, verb):
+    return "{0} {1} in {2:.1f} s".format(_count_migrations(operation), verb, duration_seconds(operation))
 
 
-def _count(operation):
-    moved = sum(step["way"] in MOVES for step in operation["steps"])
+def _count_migrations(operation):
+    moved = sum(step["way"] in MIGRATION_WAYS for step in operation["steps"])
     return "1 VM" if moved == 1 else "{0} VMs".format(moved)
 
 
-def _failure(name, operation):
+def _failure_message(name, operation):
     """Describe a failed or cancelled operation, listing each VM whose step failed."""
     what = "the drain of {0}" if operation["kind"] == "drain_node" else "the return of VMs to {0}"
     text = what.format(name) + (" failed" if operation["state"] == "failed" else " was cancelled")

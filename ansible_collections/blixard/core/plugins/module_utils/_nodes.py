@@ -12,7 +12,7 @@ from ansible_collections.blixard.core.plugins.module_utils._errors import ApiErr
 
 LIST, MEMBERS = "NodeService/ListNodes", "MemberService/ListMembers"
 HEALTH = "ClusterService/HealthCheck"
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 """Polling interval. A member's replication progress produces no event."""
 
 
@@ -24,21 +24,21 @@ def info(client, params):
     end = time.monotonic() + params["wait_timeout"]
     while True:
         try:
-            result = _seen(client, params["name"])
-            missing = _missing(client, result, params["can_miss"]) if params["wait"] else ""
+            result = _list_nodes(client, params["name"])
+            missing = _unmet_condition(client, result, params["can_miss"]) if params["wait"] else ""
         except ApiError as error:
             if not params["wait"] or error.code not in ("unavailable", "deadline_exceeded"):
                 raise
             missing = str(error)
         if not missing:
             return result
-        if time.monotonic() + LOOK_SECONDS > end:
+        if time.monotonic() + POLL_SECONDS > end:
             message = "timed out after {0:g} s: {1}".format(params["wait_timeout"], missing)
             raise ApiError("deadline_exceeded", message)
-        time.sleep(LOOK_SECONDS)
+        time.sleep(POLL_SECONDS)
 
 
-def _seen(client, name):
+def _list_nodes(client, name):
     """Return all nodes or the named node, and the number of voters that may fail."""
     members = client.call(MEMBERS, {})["members"]
     by_name = {member["name"]: member for member in members}
@@ -59,7 +59,7 @@ def spare_voters(members):
     return max(0, (len(voters) - 1) // 2 - away)
 
 
-def _missing(client, result, can_miss):
+def _unmet_condition(client, result, can_miss):
     """Describe the first unmet wait condition, or return an empty string."""
     health = client.call(HEALTH, {})
     if not health["healthy"]:
@@ -67,7 +67,7 @@ def _missing(client, result, can_miss):
     if not result["nodes"]:
         return "the cluster has no node with that name"
     for node in result["nodes"]:
-        why = _why_not_ready(node["member"])
+        why = _readiness_problem(node["member"])
         if why:
             return "{0} {1}".format(node["name"], why)
     if result["can_miss"] < can_miss:
@@ -76,7 +76,7 @@ def _missing(client, result, can_miss):
     return ""
 
 
-def _why_not_ready(member):
+def _readiness_problem(member):
     if member is None:
         return "is not a member of the cluster"
     # Only the member that an agent follows knows the agent's log position.

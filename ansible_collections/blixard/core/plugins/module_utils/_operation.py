@@ -15,7 +15,7 @@ WAIT_MARGIN_SECONDS = 10.0
 """Added to the client's timeout, so that the daemon's own wait timeout expires first."""
 
 LIST, GET = "OperationService/ListOperations", "OperationService/GetOperation"
-ENDED = ("completed", "failed", "cancelled")
+FINAL_STATES = ("completed", "failed", "cancelled")
 
 
 def info(client, params):
@@ -47,8 +47,8 @@ def wait(client, params, check_mode):
     if check_mode and not params["id"]:
         return {"changed": False, "operation": None, "msg": "the operation is only planned"}
     found = client.call(GET, {"id": params["id"]})["operation"]
-    operation = completed(client, found, params["wait_timeout"])
-    message = "operation {0} completed in {1:.1f} s".format(operation["id"], took(operation))
+    operation = wait_for_success(client, found, params["wait_timeout"])
+    message = "operation {0} completed in {1:.1f} s".format(operation["id"], duration_seconds(operation))
     return {"changed": False, "operation": operation, "msg": message}
 
 
@@ -59,10 +59,13 @@ def ensure(client, params, check_mode):
     """
     operation = client.call(GET, {"id": params["id"]})["operation"]
     subject = "operation " + operation["id"]
-    if operation["state"] in ENDED:
+    if operation["state"] in FINAL_STATES:
         return {"changed": False, "operation": operation, "msg": "{0} is {1}".format(subject, operation["state"])}
     if params["state"] == "resolved" and not params["host_is_off"]:
-        message = "the guest would run twice if the source host is still running: make sure that the host is powered off, then set this option"
+        message = (
+            "the guest would run twice if the source host is still running: "
+            "make sure that the host is powered off, then set this option"
+        )
         raise ApiError("invalid_argument", message, field="host_is_off")
     result = {"changed": True, "diff": diff(subject, {"state": operation["state"]}, {"state": params["state"]})}
     if check_mode:
@@ -76,11 +79,11 @@ def ensure(client, params, check_mode):
         try:
             operation = wait_for(client, operation, time.monotonic() + params["wait_timeout"])
         except ApiError as error:
-            raise error.after(dict(result, operation=operation))
+            raise error.with_partial(dict(result, operation=operation))
     return dict(result, operation=operation, msg="{0} is {1}".format(subject, operation["state"]))
 
 
-def completed(client, operation, seconds):
+def wait_for_success(client, operation, seconds):
     """Wait for the operation to complete, and return it.
 
     :raises ApiError: if it does not complete, with the operation in `partial`.
@@ -95,11 +98,11 @@ def completed(client, operation, seconds):
             message = "operation {id} could not migrate every VM: {message}".format(**operation)
             raise ApiError("failed_precondition", message)
     except ApiError as error:
-        raise error.after({"operation": operation})
+        raise error.with_partial({"operation": operation})
     return operation
 
 
-def several(client):
+def running_multi_vm_operation(client):
     """Return the running multi-VM operation, or None."""
     found = client.call(LIST, {"running": True})["operations"]
     return next((operation for operation in found if operation["kind"] != "migrate_vm"), None)
@@ -110,13 +113,13 @@ def wait_for(client, operation, end):
 
     :raises ApiError: deadline_exceeded if the operation is still running at the deadline.
     """
-    if operation["state"] in ENDED:
+    if operation["state"] in FINAL_STATES:
         return operation
     seconds = max(0.1, end - time.monotonic())
     request = {"id": operation["id"], "wait_seconds": seconds}
     return client.call(GET, request, timeout=seconds + WAIT_MARGIN_SECONDS)["operation"]
 
 
-def took(operation):
+def duration_seconds(operation):
     """Return the seconds from the operation's creation to its last state change."""
     return (operation["since_ms"] - operation["created_at_ms"]) / 1000

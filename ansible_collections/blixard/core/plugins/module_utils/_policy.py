@@ -6,7 +6,7 @@
 
 from __future__ import annotations
 
-from ansible_collections.blixard.core.plugins.module_utils._change import change
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 
@@ -22,7 +22,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     if policy and policy["built_in"]:
         raise ApiError("invalid_argument", f"{name} is built in and cannot be changed", field="name")
     text = (params["text"] or "") if params["state"] == "present" else None
-    result = change(f"policy {name}", policy and policy["text"], text, check_mode)
+    result = change_result(f"policy {name}", policy and policy["text"], text, check_mode)
     if not result["changed"]:
         return dict(result, policy=policy)
     if text is None:

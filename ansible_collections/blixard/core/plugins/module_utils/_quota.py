@@ -6,10 +6,10 @@
 
 from __future__ import annotations
 
-from ansible_collections.blixard.core.plugins.module_utils._change import change
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._text import counted, mib
+from ansible_collections.blixard.core.plugins.module_utils._text import format_count, mib
 
 FIELDS = {"vms": "vms", "vcpus": "vcpus", "memory": "memory_mib", "disk": "disk_mib", "images": "images"}
 """Option of the module -> field of Amounts."""
@@ -26,18 +26,18 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     quota = client.call("QuotaService/GetTenantQuota", tenant)["quota"]
     if "own" not in quota:
         raise ApiError("unsupported", "managing quotas requires Blixard 0.9.0 or later on the node")
-    given, given_backups = _given(params, FIELDS), _given(params, BACKUP_FIELDS)
+    given, given_backups = _given_limits(params, FIELDS), _given_limits(params, BACKUP_FIELDS)
     if given_backups and "backup_limits" not in quota:
         raise ApiError("unsupported", "backup quotas require a Blixard version later than 0.10.0 on the node")
     wanted = {"limits": dict(quota["limits"], **given)}
     if given_backups:
         wanted["backup_limits"] = dict(quota["backup_limits"], **given_backups)
-    before = _shown(quota) if quota["own"] else None
+    before = _diff_fields(quota) if quota["own"] else None
     if params["state"] == "absent":
         after, wanted = None, {}
     else:
-        after = _shown(dict(quota, **wanted)) if given or given_backups else before
-    result = change(f"quota of {params['tenant']}", before, after, check_mode)
+        after = _diff_fields(dict(quota, **wanted)) if given or given_backups else before
+    result = change_result(f"quota of {params['tenant']}", before, after, check_mode)
     if not result["changed"] or check_mode:
         return dict(result, quota=dict(quota, own=after is not None, **wanted))
     if after is None:
@@ -53,14 +53,14 @@ def info(client: Client, params: dict) -> dict:
         quotas = [client.call("QuotaService/GetTenantQuota", {"tenant": params["tenant"]})["quota"]]
     else:
         quotas = client.call("QuotaService/ListTenantQuotas", {})["quotas"]
-    return {"changed": False, "quotas": quotas, "msg": counted(len(quotas), "quota")}
+    return {"changed": False, "quotas": quotas, "msg": format_count(len(quotas), "quota")}
 
 
-def _shown(quota: dict) -> dict:
+def _diff_fields(quota: dict) -> dict:
     return dict(quota["limits"], **{field: limit for field, limit in quota.get("backup_limits", {}).items() if limit})
 
 
-def _given(params: dict, fields: dict) -> dict:
+def _given_limits(params: dict, fields: dict) -> dict:
     limits = {}
     for option, field in fields.items():
         if params[option] is not None:

@@ -27,25 +27,25 @@ def ensure(client, params, check_mode):
     :raises ApiError: with the result so far in `partial` once a change was requested.
     """
     began = time.monotonic()
-    steps = {"present": _present, "absent": _absent, "reverted": _reverted}
+    steps = {"present": _ensure_present, "absent": _ensure_absent, "reverted": _revert}
     try:
-        found = _look(client, params)
+        found = _find_snapshot(client, params)
         reply, texts = steps[params["state"]](client, params, found, check_mode)
     except ApiError as error:
         if not check_mode:
             raise
         wanted = {"name": params["snapshot"], "description": params["description"] or ""}
         after = _yaml(wanted) if params["state"] == "present" else _lines({"reverted_to": params["snapshot"]})
-        texts = dict(_texts("", after), before_header=_header(params), after_header=_header(params))
+        texts = dict(_diff_sides("", after), before_header=_header(params), after_header=_header(params))
         unknown = {"diff": texts, "snapshot": None, "vm": None}
-        return dict(unknown, **error.foreseen(params["name"]))
+        return dict(unknown, **error.check_mode_result(params["name"]))
     result = {
         "changed": reply["changed"],
         "diff": dict(texts, before_header=_header(params), after_header=_header(params)),
         "snapshot": reply["snapshot"] or (found if params["state"] != "absent" else None),
         "vm": reply["vm"],
     }
-    if params["wait"] and not check_mode and _under_way(reply):
+    if params["wait"] and not check_mode and _is_in_progress(reply):
         try:
             waited = _wait(client, params)
         except ApiError as error:
@@ -56,7 +56,7 @@ def ensure(client, params, check_mode):
     return result
 
 
-def _look(client, params):
+def _find_snapshot(client, params):
     """Return the snapshot, or None if it does not exist. With state=absent, a missing VM also gives None."""
     try:
         listed = client.call(LIST, {"name": params["name"]})["snapshots"]
@@ -67,44 +67,44 @@ def _look(client, params):
     return next((snapshot for snapshot in listed if snapshot["name"] == params["snapshot"]), None)
 
 
-def _present(client, params, found, check_mode):
+def _ensure_present(client, params, found, check_mode):
     if found is not None and found["state"] == "deleting" and not check_mode:
         found = _wait(client, params)["snapshot"]
     if found is not None and found["state"] in ("creating", "ready"):
-        return _unchanged(found), _texts(_yaml(found), _yaml(found))
+        return _unchanged(found), _diff_sides(_yaml(found), _yaml(found))
     request = dict(_request(params, check_mode), description=params["description"] or "")
     if found is not None and found["state"] == "deleting":
         reply = dict(_unchanged(None), changed=True)
     else:
         reply = client.call(CREATE, request)
     wanted = {"name": params["snapshot"], "description": request["description"]}
-    return reply, _texts("", _yaml(wanted))
+    return reply, _diff_sides("", _yaml(wanted))
 
 
-def _absent(client, params, found, check_mode):
+def _ensure_absent(client, params, found, check_mode):
     if found is None:
-        return _unchanged(None), _texts("", "")
+        return _unchanged(None), _diff_sides("", "")
     if found["state"] == "deleting":
-        return _unchanged(found), _texts("", "")
+        return _unchanged(found), _diff_sides("", "")
     try:
         reply = client.call(DELETE, _request(params, check_mode))
     except ApiError as error:
         if error.code != "not_found":
             raise
-        return _unchanged(None), _texts("", "")  # deleted concurrently
-    return reply, _texts(_yaml(found), "")
+        return _unchanged(None), _diff_sides("", "")  # deleted concurrently
+    return reply, _diff_sides(_yaml(found), "")
 
 
-def _reverted(client, params, found, check_mode):
+def _revert(client, params, found, check_mode):
     request = _request(params, check_mode)
     if params["power"] != "as_it_was":
         request["power"] = params["power"]
     reply = client.call(REVERT, request)
     if not reply["changed"]:
-        return reply, _texts("", "")
+        return reply, _diff_sides("", "")
     power = request.get("power") or (found["power"] if found else "")
     after = {"reverted_to": params["snapshot"], "power": power}
-    return reply, _texts("", _lines(after))
+    return reply, _diff_sides("", _lines(after))
 
 
 def _wait(client, params):
@@ -121,7 +121,7 @@ def _wait(client, params):
         raise
 
 
-def _under_way(reply):
+def _is_in_progress(reply):
     snapshot, vm = reply["snapshot"], reply["vm"]
     if snapshot is not None and snapshot["state"] in ("creating", "deleting"):
         return True
@@ -136,7 +136,7 @@ def _unchanged(found):
     return {"changed": False, "snapshot": found, "vm": None}
 
 
-def _texts(before, after):
+def _diff_sides(before, after):
     return {"before": before, "after": after}
 
 

@@ -11,7 +11,7 @@ from ansible_collections.blixard.core.plugins.module_utils._change import diff
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._nodes import HEALTH
-from ansible_collections.blixard.core.plugins.module_utils._text import counted, seconds
+from ansible_collections.blixard.core.plugins.module_utils._text import format_count, seconds
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
@@ -35,12 +35,12 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
                 result["pruned"].append(name)
                 result["changed"] = True
     except ApiError as error:
-        raise error.after(result)
+        raise error.with_partial(result)
     if result["pruned"]:
         after = [snapshot["name"] for snapshot in ready if snapshot["name"] not in result["pruned"]]
         texts = ("".join(f"- {name}\n" for name in names) for names in (before, after))
         result["diff"] = diff(f"snapshots of vm {params['name']}", *texts)
-    summary = f"{counted(len(result['pruned']), 'old snapshot')} {'would be deleted' if check_mode else 'deleted'}"
+    summary = f"{format_count(len(result['pruned']), 'old snapshot')} {'would be deleted' if check_mode else 'deleted'}"
     return dict(result, msg="; ".join(filter(None, (result["msg"], summary))))
 
 
@@ -76,7 +76,7 @@ def _candidates(client: Client, params: dict, result: dict, check_mode: bool) ->
     except ApiError as error:
         if not check_mode:
             raise
-        result["warnings"] = error.foreseen(params["name"])["warnings"]
+        result["warnings"] = error.check_mode_result(params["name"])["warnings"]
         listed = []
     prefix = params["keep"]["prefix"] or ""
     # The API lists snapshots in the order of their creation, which holds even if a clock was set back.

@@ -14,7 +14,7 @@ import subprocess
 import tempfile
 import threading
 
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, lost
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, connection_error
 from ansible_collections.blixard.core.plugins.module_utils._relay import Greeting, command
 
 LOGIN_SECONDS = 30.0
@@ -25,7 +25,7 @@ _OPTIONS = {
     "ServerAliveInterval": "15",  # detect a dead host
     "ServerAliveCountMax": "2",
 }
-_CLOSED_DOORS = ("Permission denied", "Host key verification failed", "authentication failures")
+_AUTHENTICATION_ERRORS = ("Permission denied", "Host key verification failed", "authentication failures")
 
 
 class SshConnection(http.client.HTTPConnection):
@@ -47,71 +47,71 @@ class SshConnection(http.client.HTTPConnection):
         arguments += ["-l", endpoint.user] if endpoint.user else []
         arguments += ["-p", str(endpoint.port)] if endpoint.port else []
         arguments += ["--", endpoint.host, command(endpoint.path)]
-        near, far = socket.socketpair()
+        local_end, process_end = socket.socketpair()
         with tempfile.TemporaryFile() as stderr_file:
             try:
-                with far:
+                with process_end:
                     process = subprocess.Popen(
-                        arguments, stdin=far.fileno(), stdout=far.fileno(), stderr=stderr_file
+                        arguments, stdin=process_end.fileno(), stdout=process_end.fileno(), stderr=stderr_file
                     )
                 threading.Thread(target=process.wait, daemon=True).start()
-                near.settimeout(LOGIN_SECONDS)
-                number = _greeted(near)
+                local_end.settimeout(LOGIN_SECONDS)
+                number = _read_greeting(local_end)
                 if number:
-                    raise _closed(endpoint, number)
+                    raise _socket_error(endpoint, number)
             except FileNotFoundError as error:
-                near.close()
+                local_end.close()
                 message = "{0} requires the ssh command: install the OpenSSH client".format(
                     endpoint.text
                 )
                 raise ApiError(
-                    "invalid_argument", message, field="endpoint", elsewhere=True
+                    "invalid_argument", message, field="endpoint", try_next_endpoint=True
                 ) from error
             except (ValueError, OSError) as error:
-                near.close()
+                local_end.close()
                 stderr_file.seek(0)
-                raise _failed(endpoint, stderr_file.read().decode("utf-8", "replace"), error) from error
+                raise _ssh_error(endpoint, stderr_file.read().decode("utf-8", "replace"), error) from error
             except BaseException:
-                near.close()
+                local_end.close()
                 raise
-        near.settimeout(self.timeout)
-        self.sock = near
+        local_end.settimeout(self.timeout)
+        self.sock = local_end
 
 
-def _greeted(near):
+def _read_greeting(local_end):
     """Read the relay's greeting and return its errno, which is 0 if the remote socket is open."""
     greeting, number = Greeting(), None
     while number is None:
-        number = greeting.feed(near.recv(1))
+        number = greeting.feed(local_end.recv(1))
     return number
 
 
-def _closed(endpoint, number):
+def _socket_error(endpoint, number):
     """Return the ApiError for a remote socket that cannot be opened."""
     if number in (errno.EACCES, errno.EPERM):
         message = "{0}: the remote user has no permission to open {1}: add the user to group blixard".format(
             endpoint.text, endpoint.path
         )
-        return ApiError("permission_denied", message, endpoint=endpoint.text, elsewhere=True)
+        return ApiError("permission_denied", message, endpoint=endpoint.text, try_next_endpoint=True)
     message = "{0} cannot open {1}: {2}; is blixardd running on that host?".format(
         endpoint.text, endpoint.path, os.strerror(number)
     )
     return ApiError(
-        "unavailable", message, endpoint=endpoint.text, elsewhere=True, transient=True
+        "unavailable", message, endpoint=endpoint.text, try_next_endpoint=True, transient=True
     )
 
 
-def _failed(endpoint, said, error):
+def _ssh_error(endpoint, stderr, error):
     """Return the ApiError for an ssh process that exited before the greeting, based on its stderr."""
-    lines = [line.strip() for line in said.splitlines() if line.strip()]
+    lines = [line.strip() for line in stderr.splitlines() if line.strip()]
     if not lines:
-        return lost(error, endpoint.text)
+        return connection_error(error, endpoint.text)
     message = "ssh to {0} failed: {1}".format(endpoint.text, lines[-1])
-    refused = any(words in said for words in _CLOSED_DOORS)
+    refused = any(words in stderr for words in _AUTHENTICATION_ERRORS)
     return ApiError(
         "unauthenticated" if refused else "unavailable",
         message,
         endpoint=endpoint.text,
-        elsewhere=True,
+        try_next_endpoint=True,
         transient=not refused,
     )

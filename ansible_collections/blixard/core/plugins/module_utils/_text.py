@@ -49,12 +49,12 @@ def _read(read, field, text):
         raise ApiError("invalid_argument", str(error), field=field) from None
 
 
-def counted(number, noun):
+def format_count(number, noun):
     """Format a count, such as ``1 node`` or ``3 nodes``."""
     return "{0} {1}{2}".format(number, noun, "" if number == 1 else "s")
 
 
-def text_map(field, value):
+def string_map(field, value):
     """Return the mapping with numbers converted to strings. YAML reads ``tier: 1`` as a number.
 
     :raises ApiError: for a value without a unique string form (a list, a mapping, a boolean).

@@ -9,15 +9,15 @@ from __future__ import annotations
 import hashlib
 import secrets
 
-from ansible_collections.blixard.core.plugins.module_utils._change import change
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._files import replacing
+from ansible_collections.blixard.core.plugins.module_utils._files import atomic_write
 from ansible_collections.blixard.core.plugins.module_utils._nodes import HEALTH
-from ansible_collections.blixard.core.plugins.module_utils._text import counted, seconds
+from ansible_collections.blixard.core.plugins.module_utils._text import format_count, seconds
 
 CREATE, REVOKE = "TokenService/CreateToken", "TokenService/RevokeToken"
-_RIGHTS = ("role", "tenants", "delegated")
+_PERMISSION_FIELDS = ("role", "tenants", "delegated")
 
 
 def ensure(client: Client, params: dict, check_mode: bool, no_log: bool) -> dict:
@@ -25,12 +25,12 @@ def ensure(client: Client, params: dict, check_mode: bool, no_log: bool) -> dict
 
     :raises ApiError: if an option is invalid or an API call fails.
     """
-    old = _active(client, params["name"])
+    old = _find_active(client, params["name"])
     if params["state"] == "absent":
         if old and not check_mode:
             client.call(REVOKE, {"id": old["id"]})
         return _result(params, old, None, check_mode)
-    wanted = _wanted(params, old)
+    wanted = _desired_token(params, old)
     request = dict(wanted, ttl_seconds=seconds("ttl", params["ttl"] or "0"))
     if old and not _must_replace(params, old, wanted):
         return _result(params, old, old, check_mode)
@@ -43,7 +43,7 @@ def ensure(client: Client, params: dict, check_mode: bool, no_log: bool) -> dict
     if not params["dest"]:
         new, secret = _create(client, request, old)
         return dict(_result(params, old, new, check_mode), secret=secret)
-    with replacing(params["dest"]) as file:  # open the file first, so that a new token's secret cannot be lost
+    with atomic_write(params["dest"]) as file:  # open the file first, so that a new token's secret cannot be lost
         new, secret = _create(client, request, old)
         file.write(f"{secret}\n".encode())
     return _result(params, old, new, check_mode)
@@ -58,20 +58,20 @@ def info(client: Client, params: dict) -> dict:
         if params["name"] in (None, token["name"])
     ]
     tokens = [token for token in tokens if token["active"] or params["include_inactive"]]
-    return {"changed": False, "tokens": tokens, "msg": counted(len(tokens), "token")}
+    return {"changed": False, "tokens": tokens, "msg": format_count(len(tokens), "token")}
 
 
-def _active(client: Client, name: str) -> dict | None:
+def _find_active(client: Client, name: str) -> dict | None:
     for token in info(client, {"name": name, "include_inactive": False})["tokens"]:
         del token["active"]
         return token
     return None
 
 
-def _wanted(params: dict, old: dict | None) -> dict:
+def _desired_token(params: dict, old: dict | None) -> dict:
     """Return the desired token. A replacement keeps unset options, so it never gains tenants by accident."""
     base = old or {"role": None, "tenants": [], "delegated": False}
-    rights = {key: base[key] if params[key] is None else params[key] for key in _RIGHTS}
+    rights = {key: base[key] if params[key] is None else params[key] for key in _PERMISSION_FIELDS}
     return dict(rights, name=params["name"], tenants=sorted(set(rights["tenants"])))
 
 
@@ -81,7 +81,7 @@ def _must_replace(params: dict, old: dict, wanted: dict) -> bool:
     :raises ApiError: if the token differs and may not be replaced.
     """
     prefix = f"blx_{old['id']}_"
-    reasons = [f"it has {key} {old[key]}" for key in _RIGHTS if old[key] != wanted[key]]
+    reasons = [f"it has {key} {old[key]}" for key in _PERMISSION_FIELDS if old[key] != wanted[key]]
     if params["dest"] and not _begins_with(params["dest"], prefix.encode()):
         reasons.append(f"its secret is not in {params['dest']}")
     if not reasons and params["regenerate"] != "always":
@@ -120,21 +120,21 @@ def _create(client: Client, request: dict, old: dict | None) -> tuple[dict, str]
             reply = client.call(CREATE, request)
         except ApiError as second:
             second.message += "; the old token has been revoked"
-            raise second.after({"changed": True})
+            raise second.with_partial({"changed": True})
     return reply["token"], f"blx_{request['id']}_{secret}"
 
 
 def _result(params: dict, old: dict | None, new: dict | None, check_mode: bool, planned_ttl: int = 0) -> dict:
-    before, after = old and _shown(old), new and _shown(new, planned_ttl)
-    return dict(change(f"token {params['name']}", before, after, check_mode), token=new, secret=None)
+    before, after = old and _diff_fields(old), new and _diff_fields(new, planned_ttl)
+    return dict(change_result(f"token {params['name']}", before, after, check_mode), token=new, secret=None)
 
 
-def _shown(token: dict, planned_ttl: int = 0) -> dict:
+def _diff_fields(token: dict, planned_ttl: int = 0) -> dict:
     """Return the token's fields for the diff. In check mode a new token has no ID and no times yet."""
     ttl = (token["expires_at_ms"] - token["created_at_ms"]) // 1000 if token["expires_at_ms"] else planned_ttl
     size, unit = next(pair for pair in ((86400, "d"), (3600, "h"), (60, "m"), (1, "s")) if ttl % pair[0] == 0)
     return {
         "id": token["id"] or "(assigned on creation)",
-        **{key: token[key] for key in _RIGHTS},
+        **{key: token[key] for key in _PERMISSION_FIELDS},
         "ttl": f"{ttl // size}{unit}" if ttl else "unlimited",
     }

@@ -10,13 +10,13 @@ import re
 import time
 
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._home import bring
-from ansible_collections.blixard.core.plugins.module_utils._planned import outline, requested_changes
+from ansible_collections.blixard.core.plugins.module_utils._home_node import migrate_home
+from ansible_collections.blixard.core.plugins.module_utils._planned_vm import planned_vm, requested_changes
 from ansible_collections.blixard.core.plugins.module_utils._text import (
     brief_line,
     mib,
     seconds,
-    text_map,
+    string_map,
 )
 from ansible_collections.blixard.core.plugins.module_utils._vm_user_data import with_user_data
 
@@ -57,7 +57,7 @@ SPEC_FIELDS = {
 
 STATE_ALIASES = {"running": "started"}
 
-REACHED = {
+STATE_CONDITIONS = {
     "started": "running",
     "stopped": "stopped",
     "present": "defined",
@@ -67,7 +67,7 @@ REACHED = {
 }
 """State -> the condition under which it has been reached."""
 
-IMPOSSIBLE = {
+EXCLUDED_CONDITIONS = {
     "started": ("stopped", "absent", "paused"),
     "stopped": ("running", "absent", "address", "paused", "agent"),
     "present": ("absent",),
@@ -101,15 +101,20 @@ def ensure(client, params, check_mode):
             raise
         if error.field == "spec.image" and params["image"] is None:
             error.code = "not_found"  # the VM does not exist, and creating it needs an image
-        foreseen = error.foreseen(name)
+        assumed = error.check_mode_result(name)
         changes = requested_changes(request, find(client, name))
-        return {**_result(name, _UNKNOWN), **foreseen, **_planned(request, _UNKNOWN), "diff": changes}
+        return {
+            **_result(name, _PLACEHOLDER_REPLY),
+            **assumed,
+            **_planned_result(request, _PLACEHOLDER_REPLY),
+            "diff": changes,
+        }
     result = _result(name, reply)
     if params["new_name"] and not check_mode:
         params = dict(params, name=params["new_name"])
         result["diff"]["after_header"] = "vm " + params["name"]
     console_line = ""
-    if params["wait"] and not check_mode and not _met(reply["vm"], conditions):
+    if params["wait"] and not check_mode and not _meets_conditions(reply["vm"], conditions):
         try:
             waited = _wait(client, params, conditions)
         except ApiError as error:
@@ -125,15 +130,15 @@ def ensure(client, params, check_mode):
         _wait_detached(client, params, result)
     result["msg"] = _message(params, reply, result, check_mode, time.monotonic() - began)
     if state != "absent":
-        bring(client, params, check_mode, result)
+        migrate_home(client, params, check_mode, result)
         if check_mode and result["vm"] is None:
-            result.update(_planned(request, reply))
+            result.update(_planned_result(request, reply))
     return result
 
 
-def _planned(request, reply):
+def _planned_result(request, reply):
     """Return the check mode result for a new VM. Daemons before 0.9.0 return no planned VM."""
-    vm = reply.get("planned") or outline(request, SPEC_FIELDS.values())
+    vm = reply.get("planned") or planned_vm(request, SPEC_FIELDS.values())
     return {"vm": vm, "node": vm["node"]}
 
 
@@ -155,27 +160,27 @@ def _wait_detached(client, params, result):
         result["waited"] += waited["waited_ms"] / 1000.0
 
 
-def with_agent(client, params, check_mode):
+def wait_for_agent(client, params, check_mode):
     """Wait for the guest agent of a running VM. In check mode, return a warning if the VM is not running.
 
     :raises ApiError: deadline_exceeded. Other problems are left to the call that needs the guest agent.
     """
     name = params["name"]
-    vms = _one(client, name)
+    vms = _list_by_name(client, name)
     if not vms or vms[0]["status"]["state"] in ("stopped", "paused", "failed"):
         warning = "{0} is not running. Check mode assumes that an earlier task starts it"
         return [warning.format(name)] if check_mode else []
-    if params["wait"] and not _met(vms[0], ["running", "agent"]):
+    if params["wait"] and not _meets_conditions(vms[0], ["running", "agent"]):
         _wait(client, dict(params, wait_for_console=None), ["agent"])
     return []
 
 
 def info(client, params):
     """Return the VMs that match all given filters."""
-    labels = text_map("labels", params["labels"])
+    labels = string_map("labels", params["labels"])
     tenant = params.get("tenant")
     if params["name"]:
-        vms = _one(client, params["name"])
+        vms = _list_by_name(client, params["name"])
         vms = [vm for vm in vms if not params["node"] or vm["node"] == params["node"]]
         vms = [vm for vm in vms if not tenant or vm["tenant"] == tenant]
         vms = [vm for vm in vms if labels.items() <= vm["spec"]["labels"].items()]
@@ -190,7 +195,7 @@ def info(client, params):
 
 def find(client, name):
     """Return the named VM, or None."""
-    return next(iter(_one(client, name)), None)
+    return next(iter(_list_by_name(client, name)), None)
 
 
 def wait_until(client, params, condition):
@@ -201,7 +206,7 @@ def wait_until(client, params, condition):
     return _wait(client, dict(params, wait_for_console=None), [condition])["vm"]
 
 
-def _one(client, name):
+def _list_by_name(client, name):
     try:
         vm = client.call("VmService/GetVmStatus", {"name": name})["vm"]
     except ApiError as error:
@@ -224,10 +229,10 @@ def _conditions(params):
         message = "console requires wait_for_console, the text to wait for"
         raise ApiError("invalid_argument", message, field="wait_for")
     for condition in asked:
-        if condition in IMPOSSIBLE[state]:
+        if condition in EXCLUDED_CONDITIONS[state]:
             message = "the condition {0} cannot be met with state={1}".format(condition, state)
             raise ApiError("invalid_argument", message, field="wait_for")
-    return list(dict.fromkeys([REACHED[state], *asked]))
+    return list(dict.fromkeys([STATE_CONDITIONS[state], *asked]))
 
 
 def _request(params, check_mode):
@@ -258,9 +263,9 @@ def _value(option, value):
     if option in ("memory", "max_memory", "disk"):
         return mib(option, value)
     if option == "labels":
-        return text_map(option, value)
+        return string_map(option, value)
     if option == "placement":
-        labels = text_map("placement.node_labels", value["node_labels"])
+        labels = string_map("placement.node_labels", value["node_labels"])
         return dict(value, node_labels=labels)
     if option == "protect":
         return {"copies": value["copies"], "every_seconds": seconds("protect.every", value["every"])}
@@ -300,7 +305,7 @@ def _apply(client, request):
     raise AssertionError("unreachable: the last attempt returns or raises")
 
 
-_UNKNOWN = {
+_PLACEHOLDER_REPLY = {
     "changed": True,
     "before": "",
     "after": "",
@@ -334,17 +339,17 @@ def _result(name, reply):
         "nodes": reply.get("nodes", []),
     }
     if result["nodes"]:
-        result["diff"]["prepared"] = "\n".join(_verdict(name, candidate) for candidate in result["nodes"])
+        result["diff"]["prepared"] = "\n".join(_placement_line(name, candidate) for candidate in result["nodes"])
     return result
 
 
-def _verdict(name, candidate):
+def _placement_line(name, candidate):
     words = {"chosen": "is selected for {0}", "possible": "could host {0}", "refused": "cannot host {0}"}
     text = "{0} {1}".format(candidate["node"], words[candidate["verdict"]].format(name))
     return "{0}: {1}".format(text, candidate["reason"]) if candidate["reason"] else text
 
 
-def _met(vm, conditions):
+def _meets_conditions(vm, conditions):
     """Return whether the VM, as returned by ApplyVm, already meets all conditions."""
     if vm is None:
         return conditions == ["absent"]
@@ -375,18 +380,18 @@ def _wait(client, params, conditions):
         if error.code == "not_found" and conditions == ["absent"]:
             return {"vm": None, "console_line": "", "waited_ms": 0}
         if error.code == "deadline_exceeded":
-            raise _timed_out(client, params, conditions, error) from error
+            raise _timeout_error(client, params, conditions, error) from error
         raise
 
 
-def _timed_out(client, params, conditions, cause):
+def _timeout_error(client, params, conditions, cause):
     name = params["name"]
     wanted = [condition for condition in conditions if condition != "console"]
     if params["wait_for_console"]:
         wanted.append("{0!r} on the console".format(params["wait_for_console"]))
     try:
-        vms = _one(client, name)
-        seen = _seen(vms[0]) if vms else "does not exist"
+        vms = _list_by_name(client, name)
+        seen = _describe_status(vms[0]) if vms else "does not exist"
     except ApiError as error:
         seen = "could not be queried ({0})".format(error)
     message = (
@@ -397,7 +402,7 @@ def _timed_out(client, params, conditions, cause):
     return ApiError(cause.code, message, endpoint=cause.endpoint, reason=cause.reason)
 
 
-def _seen(vm):
+def _describe_status(vm):
     status = vm["status"]
     seen = "is {0}".format(status["state"])
     if vm["node"]:
@@ -407,7 +412,7 @@ def _seen(vm):
     return seen
 
 
-_DONE = {
+_PAST_PARTICIPLES = {
     "create": "created",
     "update": "updated",
     "start": "started",
@@ -422,7 +427,7 @@ _DONE = {
 }
 
 
-def _message(params, reply, result, check_mode, took):
+def _message(params, reply, result, check_mode, elapsed):
     name = params["name"]
     if not reply["changed"]:
         if result["console_line"]:
@@ -431,14 +436,14 @@ def _message(params, reply, result, check_mode, took):
             )
         absent = params["state"] == "absent"
         return "{0} is already {1}".format(name, "absent" if absent else "up to date")
-    done = _participle(params["state"], reply)
+    done = _summarize_actions(params["state"], reply)
     if check_mode:
         chosen = [candidate["node"] for candidate in result["nodes"] if candidate["verdict"] == "chosen"]
         return " on ".join(["{0} would be {1}".format(name, done), *chosen])
     place = " on {0}".format(result["node"]) if result["node"] else ""
     if not params["wait"]:
         return "{0} is being {1}{2}".format(name, done, place)
-    text = "{0} {1}{2} in {3:.1f} s".format(name, done, place, took)
+    text = "{0} {1}{2} in {3:.1f} s".format(name, done, place, elapsed)
     if result["console_line"]:
         text += ", console printed {0}".format(result["console_line"])
     if result["reboot_required"]:
@@ -448,10 +453,10 @@ def _message(params, reply, result, check_mode, took):
     return text
 
 
-def _participle(state, reply):
+def _summarize_actions(state, reply):
     """Summarize the daemon's actions as past participles, such as "updated and started"."""
     words = [re.split(r"\W", action, maxsplit=1)[0].lower() for action in reply["actions"]]
-    done = [_DONE[word] for word in dict.fromkeys(words) if word in _DONE]
+    done = [_PAST_PARTICIPLES[word] for word in dict.fromkeys(words) if word in _PAST_PARTICIPLES]
     if "started" in done and "created" in done:
         done.remove("created")
     if done:

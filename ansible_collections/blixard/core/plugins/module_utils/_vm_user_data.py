@@ -20,33 +20,33 @@ def with_user_data(params: dict) -> dict:
     """
     if params["state"] == "absent":
         return params
-    keys = [key for at, text in enumerate(params["ssh_keys"] or ()) for key in keys_of(text, f"ssh_keys[{at}]")]
-    with _naming("packages"):
+    keys = [key for at, text in enumerate(params["ssh_keys"] or ()) for key in parse_keys(text, f"ssh_keys[{at}]")]
+    with _convert_errors("packages"):
         packages = _first_boot.package_names(params["packages"] or ())
     if not keys and not params["password"] and not packages:
         return params
     hashed = password_hash(params["password"], params) if params["password"] else ""
-    with _naming("user_data"):
+    with _convert_errors("user_data"):
         return dict(params, user_data=_first_boot.user_data(params["user_data"] or "", keys, hashed, packages))
 
 
-def keys_of(text: str, field: str) -> list[str]:
+def parse_keys(text: str, field: str) -> list[str]:
     """Parse the public keys in a text.
 
     :raises ApiError: if the text has no key, or an invalid key.
     """
-    with _naming(field):
+    with _convert_errors(field):
         return _public_keys.read(text)
 
 
 def password_hash(password: str, options: dict, field: str = "password") -> str:
     """Return the password hash for the VM, using the name that the VM has after the task."""
-    with _naming(field):
+    with _convert_errors(field):
         return _passwords.hashed(password, str(options.get("new_name") or options.get("name")))
 
 
 @contextmanager
-def _naming(field: str) -> Iterator[None]:
+def _convert_errors(field: str) -> Iterator[None]:
     try:
         yield
     except (_first_boot.FirstBootError, _passwords.PasswordError, _public_keys.PublicKeyError) as error:

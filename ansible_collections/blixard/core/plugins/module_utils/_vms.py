@@ -13,7 +13,7 @@ from ansible_collections.blixard.core.plugins.module_utils._argspec import VM
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._nodes import HEALTH
-from ansible_collections.blixard.core.plugins.module_utils._text import counted, text_map
+from ansible_collections.blixard.core.plugins.module_utils._text import format_count, string_map
 from ansible_collections.blixard.core.plugins.module_utils._vm import ensure as ensure_vm
 from ansible_collections.blixard.core.plugins.module_utils._vm import STATE_ALIASES, info
 
@@ -26,23 +26,25 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
 
     :raises ApiError: if any VM fails, with all results in `partial`.
     """
-    selector = text_map("selector", params["selector"])
+    selector = string_map("selector", params["selector"])
     _check(params, selector)
-    wanted = [_merged(params, item, selector) for item in params["vms"]]
+    wanted = [_merge_options(params, item, selector) for item in params["vms"]]
     results = _apply_all(client, params, wanted, selector, check_mode)
     # A VM that failed may be the replacement for a VM that would be purged.
     if params["purge"] and not any(outcome["failed"] for outcome in results):
         try:
-            unlisted = _unlisted(client, params, selector)
+            unlisted = _purge_options(client, params, selector)
         except ApiError as error:
-            raise error.after(_summary(results, len(wanted), check_mode))
+            raise error.with_partial(_summary(results, len(wanted), check_mode))
         results += _apply_all(client, params, unlisted, {}, check_mode)
     result = _summary(results, len(wanted), check_mode)
     failed = [outcome for outcome in results if outcome["failed"]]
     if failed:
         lines = [f"{outcome['name']}: {outcome['msg']}" for outcome in failed[:FAILURES_SHOWN]]
         first = failed[0]["error"]
-        raise ApiError(first["code"], "\n".join([result["msg"], *lines]), reason=first.get("reason", "")).after(result)
+        raise ApiError(first["code"], "\n".join([result["msg"], *lines]), reason=first.get("reason", "")).with_partial(
+            result
+        )
     return result
 
 
@@ -58,7 +60,7 @@ def _check(params: dict, selector: dict) -> None:
             raise ApiError("invalid_argument", f"{name} is listed {times} times", field="vms")
 
 
-def _merged(params: dict, item: dict, selector: dict) -> dict:
+def _merge_options(params: dict, item: dict, selector: dict) -> dict:
     """Return the blixard_vm options for one item."""
     options = {name: option.get("default") for name, option in VM["argument_spec"].items()}
     options.update(wait=params["wait"], wait_timeout=params["wait_timeout"])
@@ -70,19 +72,21 @@ def _merged(params: dict, item: dict, selector: dict) -> dict:
         # The default conditions were written for another state.
         options.update(wait_for=item.get("wait_for"), wait_for_console=item.get("wait_for_console"))
     if options["labels"] is not None:
-        labels = text_map("labels", {**selector, **(defaults.get("labels") or {}), **options["labels"]})
+        labels = string_map("labels", {**selector, **(defaults.get("labels") or {}), **options["labels"]})
         if not selector.items() <= labels.items():
-            raise ApiError("invalid_argument", f"the labels of {item['name']} conflict with the selector", field="selector")
+            raise ApiError(
+                "invalid_argument", f"the labels of {item['name']} conflict with the selector", field="selector"
+            )
         options["labels"] = labels
     return options
 
 
-def _unlisted(client: Client, params: dict, selector: dict) -> list[dict]:
+def _purge_options(client: Client, params: dict, selector: dict) -> list[dict]:
     """Return the options that delete each selected VM which the task does not list."""
     request = {"labels": selector, "tenant": (params["defaults"] or {}).get("tenant") or ""}
     names = {vm["spec"]["name"] for vm in client.call("VmService/ListVms", request)["vms"]}
     names -= {item["name"] for item in params["vms"]}
-    return [_merged(params, {"name": name, "state": "absent"}, {}) for name in sorted(names)]
+    return [_merge_options(params, {"name": name, "state": "absent"}, {}) for name in sorted(names)]
 
 
 def _apply_all(client: Client, params: dict, wanted: list[dict], selector: dict, check_mode: bool) -> list[dict]:
@@ -102,7 +106,7 @@ def _apply_all(client: Client, params: dict, wanted: list[dict], selector: dict,
                 results[at].update(_apply(own, options, selector, check_mode), skipped=False)
                 # If the cluster is unavailable, every remaining VM would only wait for its own
                 # timeout.
-                if results[at]["failed"] and (params["fail_fast"] or _no_cluster(own, results[at])):
+                if results[at]["failed"] and (params["fail_fast"] or _is_cluster_unavailable(own, results[at])):
                     waiting.clear()
         except Exception as error:  # raised again in the task's own thread
             crashes.append(error)
@@ -127,7 +131,7 @@ def _apply_all(client: Client, params: dict, wanted: list[dict], selector: dict,
     return results
 
 
-def _no_cluster(client: Client, result: dict) -> bool:
+def _is_cluster_unavailable(client: Client, result: dict) -> bool:
     if result["error"]["code"] != "unavailable":
         return False
     try:
@@ -169,5 +173,5 @@ def _summary(results: list[dict], listed: int, check_mode: bool) -> dict:
         "purged": results[listed:],
         "diff": diffs,
         "warnings": warnings,
-        "msg": ", ".join(f"{counted(number, 'VM')} {outcome}" for outcome, number in counts.items()) or "no VMs",
+        "msg": ", ".join(f"{format_count(number, 'VM')} {outcome}" for outcome, number in counts.items()) or "no VMs",
     }

@@ -7,12 +7,12 @@
 from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._text import counted, mib
+from ansible_collections.blixard.core.plugins.module_utils._text import format_count, mib
 
 WAIT_MARGIN_SECONDS = 10.0
 """Added to the client's timeout, so that the daemon's own wait timeout expires first."""
 
-_DONE = {"create": "created", "grow": "grown", "delete": "deleted"}
+_PAST_PARTICIPLES = {"create": "created", "grow": "grown", "delete": "deleted"}
 
 
 def info(client, params):
@@ -20,7 +20,7 @@ def info(client, params):
     request = {option: params[option] or "" for option in ("node", "vm", "tenant")}
     found = client.call("VolumeService/ListVolumes", request)["volumes"]
     found = [volume for volume in found if params["name"] in (None, volume["name"])]
-    return {"changed": False, "volumes": found, "msg": counted(len(found), "volume")}
+    return {"changed": False, "volumes": found, "msg": format_count(len(found), "volume")}
 
 
 def ensure(client, params, check_mode):
@@ -40,14 +40,14 @@ def ensure(client, params, check_mode):
     result = _result(params, reply, check_mode)
     if params["wait"] and not check_mode and reply["volume"] is not None:
         try:
-            result["volume"] = _settled(client, params)
+            result["volume"] = _wait_until_applied(client, params)
         except ApiError as error:
             error.partial = result
             raise
     return result
 
 
-def _settled(client, params):
+def _wait_until_applied(client, params):
     """Wait until the node has applied the change. Return the volume, or None if it was deleted."""
     request = {"name": params["name"], "wait_seconds": params["wait_timeout"]}
     try:
@@ -79,12 +79,12 @@ def _result(params, reply, check_mode):
         },
         "volume": reply["volume"],
         "actions": reply["actions"],
-        "msg": "{0} {1}".format(params["name"], _done(params, reply, check_mode)),
+        "msg": "{0} {1}".format(params["name"], _summarize_actions(params, reply, check_mode)),
     }
 
 
-def _done(params, reply, check_mode):
+def _summarize_actions(params, reply, check_mode):
     if not reply["changed"]:
         return "is already absent" if params["state"] == "absent" else "is already up to date"
-    words = " and ".join(_DONE.get(action, action) for action in reply["actions"])
+    words = " and ".join(_PAST_PARTICIPLES.get(action, action) for action in reply["actions"])
     return "would be " + words if check_mode else words

@@ -80,13 +80,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import CLUSTER_BACKUP
-from ansible_collections.blixard.core.plugins.module_utils._downloads import backup
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._exports import back_up_state
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 
 
 def main() -> None:
     module = AnsibleModule(supports_check_mode=True, **CLUSTER_BACKUP)
-    finish(module, backup, module.check_mode)
+    run_and_exit(module, back_up_state, module.check_mode)
 
 
 if __name__ == "__main__":

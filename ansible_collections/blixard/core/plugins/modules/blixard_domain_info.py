@@ -89,13 +89,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import DOMAIN_INFO
-from ansible_collections.blixard.core.plugins.module_utils._arrivals import domains
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._vm_import import list_domains
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 
 
 def main() -> None:
     module = AnsibleModule(supports_check_mode=True, **DOMAIN_INFO)
-    finish(module, domains)
+    run_and_exit(module, list_domains)
 
 
 if __name__ == "__main__":

@@ -292,12 +292,12 @@ error:
 
 from ansible_collections.blixard.core.plugins.module_utils._argspec import IMAGE
 from ansible_collections.blixard.core.plugins.module_utils._image import ensure
-from ansible_collections.blixard.core.plugins.module_utils._module import UrlModule, finish
+from ansible_collections.blixard.core.plugins.module_utils._module import UrlModule, run_and_exit
 
 
 def main():
     module = UrlModule(supports_check_mode=True, **IMAGE)
-    finish(module, ensure, module.check_mode)
+    run_and_exit(module, ensure, module.check_mode)
 
 
 if __name__ == "__main__":

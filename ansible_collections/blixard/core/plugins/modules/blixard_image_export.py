@@ -75,13 +75,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import IMAGE_EXPORT
-from ansible_collections.blixard.core.plugins.module_utils._downloads import image
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._exports import export_image
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 
 
 def main() -> None:
     module = AnsibleModule(supports_check_mode=True, **IMAGE_EXPORT)
-    finish(module, image, module.check_mode)
+    run_and_exit(module, export_image, module.check_mode)
 
 
 if __name__ == "__main__":

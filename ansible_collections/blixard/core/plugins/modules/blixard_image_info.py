@@ -103,12 +103,12 @@ error:
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import IMAGE_INFO
 from ansible_collections.blixard.core.plugins.module_utils._image import info
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 
 
 def main():
     module = AnsibleModule(supports_check_mode=True, **IMAGE_INFO)
-    finish(module, info)
+    run_and_exit(module, info)
 
 
 if __name__ == "__main__":

@@ -168,13 +168,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import NODE_INFO
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._nodes import info
 
 
 def main():
     module = AnsibleModule(supports_check_mode=True, **NODE_INFO)
-    finish(module, info)
+    run_and_exit(module, info)
 
 
 if __name__ == "__main__":

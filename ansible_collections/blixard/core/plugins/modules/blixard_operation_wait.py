@@ -12,7 +12,8 @@ short_description: Wait for an operation of a Blixard cluster to complete
 version_added: "0.9.0"
 description:
   - Waits for a migration, drain or other operation that a task started with C(wait=false).
-  - The task fails if the operation or one of its steps fails, if it is cancelled, or if it takes too long. After a timeout the operation
+  - The task fails if the operation or one of its steps fails, if it is cancelled, or if it takes too long.
+    After a timeout the operation
     continues.
 options:
   id:
@@ -76,13 +77,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import OPERATION_WAIT
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._operation import wait
 
 
 def main() -> None:
     module = AnsibleModule(supports_check_mode=True, **OPERATION_WAIT)
-    finish(module, wait, module.check_mode)
+    run_and_exit(module, wait, module.check_mode)
 
 
 if __name__ == "__main__":

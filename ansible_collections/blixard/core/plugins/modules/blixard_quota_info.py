@@ -61,13 +61,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import QUOTA_INFO
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._quota import info
 
 
 def main() -> None:
     module = AnsibleModule(supports_check_mode=True, **QUOTA_INFO)
-    finish(module, info)
+    run_and_exit(module, info)
 
 
 if __name__ == "__main__":

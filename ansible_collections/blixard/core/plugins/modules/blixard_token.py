@@ -130,13 +130,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import TOKEN
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._token import ensure
 
 
 def main() -> None:
     module = AnsibleModule(supports_check_mode=True, **TOKEN)
-    finish(module, ensure, module.check_mode, module.no_log)
+    run_and_exit(module, ensure, module.check_mode, module.no_log)
 
 
 if __name__ == "__main__":

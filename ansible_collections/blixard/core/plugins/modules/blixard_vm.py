@@ -777,13 +777,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._vm import ensure
 
 
 def main():
     module = AnsibleModule(supports_check_mode=True, **VM)
-    finish(module, ensure, module.check_mode)
+    run_and_exit(module, ensure, module.check_mode)
 
 
 if __name__ == "__main__":

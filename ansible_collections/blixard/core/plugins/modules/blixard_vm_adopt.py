@@ -79,13 +79,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_ADOPT
-from ansible_collections.blixard.core.plugins.module_utils._arrivals import adopt
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._vm_import import adopt
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 
 
 def main() -> None:
     module = AnsibleModule(supports_check_mode=True, **VM_ADOPT)
-    finish(module, adopt, module.check_mode)
+    run_and_exit(module, adopt, module.check_mode)
 
 
 if __name__ == "__main__":

@@ -84,13 +84,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_EXPORT
-from ansible_collections.blixard.core.plugins.module_utils._downloads import vm
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._exports import export_vm
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 
 
 def main() -> None:
     module = AnsibleModule(supports_check_mode=True, **VM_EXPORT)
-    finish(module, vm, module.check_mode)
+    run_and_exit(module, export_vm, module.check_mode)
 
 
 if __name__ == "__main__":

@@ -79,13 +79,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_IMPORT
-from ansible_collections.blixard.core.plugins.module_utils._arrivals import import_vm
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._vm_import import import_vm
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 
 
 def main() -> None:
     module = AnsibleModule(supports_check_mode=True, **VM_IMPORT)
-    finish(module, import_vm, module.check_mode)
+    run_and_exit(module, import_vm, module.check_mode)
 
 
 if __name__ == "__main__":

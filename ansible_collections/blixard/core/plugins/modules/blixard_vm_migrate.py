@@ -226,12 +226,12 @@ error:
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VM_MIGRATE
 from ansible_collections.blixard.core.plugins.module_utils._migrate import ensure
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 
 
 def main():
     module = AnsibleModule(supports_check_mode=True, **VM_MIGRATE)
-    finish(module, ensure, module.check_mode)
+    run_and_exit(module, ensure, module.check_mode)
 
 
 if __name__ == "__main__":

@@ -152,13 +152,13 @@ error:
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VMS
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._vms import ensure
 
 
 def main() -> None:
     module = AnsibleModule(supports_check_mode=True, **VMS)
-    finish(module, ensure, module.check_mode)
+    run_and_exit(module, ensure, module.check_mode)
 
 
 if __name__ == "__main__":

@@ -16,13 +16,13 @@ from ansible.plugins.action import ActionBase
 from ansible_collections.blixard.core.plugins.module_utils._argspec import CONNECTION_ENV
 from ansible_collections.blixard.core.plugins.module_utils._client import client_for
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._http import read_endpoints
+from ansible_collections.blixard.core.plugins.module_utils._http import parse_endpoints
 from ansible_collections.blixard.core.plugins.module_utils._redaction import without_secrets
 from ansible_collections.blixard.core.plugins.plugin_utils._aliases import without_aliases
-from ansible_collections.blixard.core.plugins.plugin_utils._empty import without_empty
+from ansible_collections.blixard.core.plugins.plugin_utils._empty_options import without_empty
 from ansible_collections.blixard.core.plugins.plugin_utils._secrets import secrets_of
-from ansible_collections.blixard.core.plugins.plugin_utils._spellings import respelled
-from ansible_collections.blixard.core.plugins.plugin_utils._texts import as_texts
+from ansible_collections.blixard.core.plugins.plugin_utils._normalization import normalize_options
+from ansible_collections.blixard.core.plugins.plugin_utils._string_coercion import coerce_strings
 
 
 class ApiAction(ActionBase):
@@ -45,14 +45,14 @@ class ApiAction(ActionBase):
         """
         raise AssertionError("a subclass defines perform")
 
-    def prepared(self, args):
+    def prepare_args(self, args):
         """Return the task's arguments in the form that may leave the controller.
 
         :raises ApiError: in subclasses.
         """
         return args
 
-    def on_target(self, args, params, task_vars):
+    def run_on_target(self, args, params, task_vars):
         """Run the module on the target with `args` and return its result.
 
         :raises ApiError: in subclasses.
@@ -87,36 +87,36 @@ class ApiAction(ActionBase):
             args = without_aliases(spec, self._task.args)
         except ValueError as error:
             return dict(result, failed=True, msg=str(error))
-        args, warnings = as_texts(spec, without_empty(spec, args))
+        args, warnings = coerce_strings(spec, without_empty(spec, args))
         try:
-            args, more = respelled(spec, self.prepared(args))
+            args, more = normalize_options(spec, self.prepare_args(args))
         except ApiError as error:
-            return _warned(dict(result, **error.result()), warnings)
+            return _add_warnings(dict(result, **error.result()), warnings)
         warnings += more
         validator = ArgumentSpecValidator(**self.SPEC)
         checked = validator.validate(self._with_environment(args))
         params = checked.validated_parameters
         secrets = secrets_of(spec, params)
         if checked.error_messages:
-            message = "; ".join(self._worded(error) for error in checked.errors.errors)
+            message = "; ".join(self._format_validation_error(error) for error in checked.errors.errors)
             return without_secrets({"failed": True, "msg": message}, secrets)
-        refusal = self._refusal(params)
+        refusal = self._transport_error(params)
         if refusal:
             return {"failed": True, "msg": refusal}
         try:
-            if not self._from_controller(params):
+            if not self._runs_on_controller(params):
                 result.update(self._run_module(args, params, task_vars))
-                return _warned(result, warnings)
+                return _add_warnings(result, warnings)
             self._find_files(params)
             result.update(self.perform(client_for(params), params))
         except ApiError as error:
             result.update(error.result())
-        _warned(result, warnings)
+        _add_warnings(result, warnings)
         if _shows_invocation(task_vars):
             result["invocation"] = {"module_args": params}
         return without_secrets(result, secrets)
 
-    def _worded(self, error):
+    def _format_validation_error(self, error):
         """Format a validation error as Ansible's own modules do."""
         if isinstance(error, UnsupportedError):
             return "Unsupported parameters for ({0}) module: {1}".format(self._task.action, error.msg)
@@ -135,22 +135,22 @@ class ApiAction(ActionBase):
                 args[option] = environment[variable]
         return args
 
-    def _refusal(self, params):
+    def _transport_error(self, params):
         if params["transport"] == "controller" and self._task.async_val:
             return "transport=controller cannot be used with async; use transport=target"
         return ""
 
-    def _from_controller(self, params):
+    def _runs_on_controller(self, params):
         if params["transport"] != "auto":
             return params["transport"] == "controller"
-        if self._task.async_val or self._other_user():
+        if self._task.async_val or self._becomes_other_user():
             return False
         if self._connection.transport == "local":
             return True
         # An invalid endpoint raises here, because it would be just as invalid on the target.
-        return all(endpoint.scheme != "unix" for endpoint in read_endpoints(params["endpoint"]))
+        return all(endpoint.scheme != "unix" for endpoint in parse_endpoints(params["endpoint"]))
 
-    def _other_user(self):
+    def _becomes_other_user(self):
         """Return whether become requests privileges that this process does not have."""
         become = self._connection.become
         if become is None:
@@ -163,7 +163,7 @@ class ApiAction(ActionBase):
 
     def _run_module(self, args, params, task_vars):
         try:
-            return self.on_target(args, params, task_vars)
+            return self.run_on_target(args, params, task_vars)
         finally:
             if not self._wraps_async():
                 self._remove_tmp_path(self._connection._shell.tmpdir)
@@ -174,7 +174,7 @@ class ApiAction(ActionBase):
                 params[option] = self.find_file(option, params[option])
 
 
-def _warned(result, warnings):
+def _add_warnings(result, warnings):
     """Prepend `warnings` to the result's warnings and return the result."""
     warnings = warnings + list(result.pop("warnings", ()))
     if warnings:

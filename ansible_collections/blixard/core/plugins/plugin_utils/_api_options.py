@@ -15,7 +15,7 @@ from typing import Any
 
 from ansible_collections.blixard.core.plugins.module_utils._address import DEFAULT_ENDPOINT
 
-AWAY = ("unavailable", "deadline_exceeded")
+UNREACHABLE_CODES = ("unavailable", "deadline_exceeded")
 """Error codes that mean the cluster is unreachable, as opposed to rejecting the request."""
 
 
@@ -31,13 +31,13 @@ def api_params(options: Mapping[str, Any]) -> dict[str, Any]:
     return {
         "endpoint": (given("endpoint") or DEFAULT_ENDPOINT).split(","),
         "token": given("token"),
-        "ca_file": ca_file and expanded(ca_file),
+        "ca_file": ca_file and expand_path(ca_file),
         "caller": given("caller"),
         "timeout": options["timeout"],
         "retries": options["retries"],
     }
 
 
-def expanded(path: str) -> str:
+def expand_path(path: str) -> str:
     """Expand ``~`` and ``$VARIABLE`` in a path, as module options do."""
     return os.path.expanduser(os.path.expandvars(path))

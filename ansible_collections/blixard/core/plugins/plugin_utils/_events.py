@@ -18,7 +18,7 @@ _TEMPLATE = re.compile(r"\{(?=[{%#])|#(?=jinja2:)")
 _RECORD = ("index", "at_ms", "method", "resource", "fields", "principal", "caller", "tenant", "request_id")
 
 
-def of_record(record: Json) -> Iterator[Json]:
+def record_events(record: Json) -> Iterator[Json]:
     """Yield the events for one audit record."""
     kind, name = record["resource"].partition("/")[::2]
     if record["method"] == "lost":
@@ -30,7 +30,7 @@ def of_record(record: Json) -> Iterator[Json]:
             yield dict(_disk_failed(record["node"], "image_damaged", record["resource"]), index=record["index"])
 
 
-def of_vms(before: Mapping[str, Json] | None, now: Mapping[str, Json]) -> Iterator[Json]:
+def vm_events(before: Mapping[str, Json] | None, now: Mapping[str, Json]) -> Iterator[Json]:
     """Yield the events between two polls of the VMs, keyed by UUID. The first poll reports only faults."""
     for uuid, vm in now.items():
         old = (before or {}).get(uuid)
@@ -49,7 +49,7 @@ def node_states(nodes: list[Json]) -> dict[str, str]:
     return {node["name"]: "unreachable" if node["silent_since_ms"] else node["state"] for node in nodes}
 
 
-def of_nodes(before: Mapping[str, str] | None, now: Mapping[str, str]) -> Iterator[Json]:
+def node_events(before: Mapping[str, str] | None, now: Mapping[str, str]) -> Iterator[Json]:
     """Yield the events between two `node_states` results. The first poll reports only faults."""
     if before is None:
         before = {name: "unknown" if state == "unreachable" else state for name, state in now.items()}
@@ -59,15 +59,15 @@ def of_nodes(before: Mapping[str, str] | None, now: Mapping[str, str]) -> Iterat
             yield {"type": "node_state", "node": name, "state": state, "previous": previous}
 
 
-def defused(value: Any) -> Any:
+def escape_templates(value: Any) -> Any:
     """Return a copy in which no string is a template.
 
     Playbooks get the event as extra variables, which Ansible trusts, and any tenant can put text into an event.
     """
     if isinstance(value, dict):
-        return {key: defused(inner) for key, inner in value.items()}
+        return {key: escape_templates(inner) for key, inner in value.items()}
     if isinstance(value, list):
-        return [defused(inner) for inner in value]
+        return [escape_templates(inner) for inner in value]
     return _TEMPLATE.sub(r"\g<0> ", value) if isinstance(value, str) else value
 
 

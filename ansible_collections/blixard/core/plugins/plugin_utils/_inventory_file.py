@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
 from ansible.errors import AnsibleError, AnsibleParserError
-from ansible_collections.blixard.core.plugins.plugin_utils._api_options import expanded
+from ansible_collections.blixard.core.plugins.plugin_utils._api_options import expand_path
 
 _PER_HOST = ("compose", "groups", "keyed_groups")
 """Options whose expressions are evaluated later, with the variables of each host."""
@@ -20,7 +20,7 @@ _EXPRESSION_LISTS = ("filters", "hostnames")
 """Like `_PER_HOST`, but each option is a list of expressions."""
 
 
-def refuse_unknown(options: Collection[str], known: Collection[str], source: str) -> None:
+def reject_unknown(options: Collection[str], known: Collection[str], source: str) -> None:
     """Reject unknown options, because a misspelt filter would select every VM.
 
     :raises AnsibleParserError: for the first unknown option.
@@ -32,7 +32,7 @@ def refuse_unknown(options: Collection[str], known: Collection[str], source: str
             raise AnsibleParserError(f"blixard: unknown option {name} in {source}. {advice}")
 
 
-def templated(options: Mapping[str, Any], template: Callable[[Any], Any]) -> dict[str, Any]:
+def render_templates(options: Mapping[str, Any], template: Callable[[Any], Any]) -> dict[str, Any]:
     """Return the options with templates rendered. Options that render as empty are dropped."""
     result = {}
     for name, value in options.items():
@@ -56,9 +56,9 @@ def _expressions(name: str, value: Any) -> list[str]:
     return items
 
 
-def beside(source: str, path: str) -> str:
+def resolve_path(source: str, path: str) -> str:
     """Resolve a path relative to the inventory file `source`."""
-    path = expanded(path)
+    path = expand_path(path)
     resolved = os.path.join(os.path.dirname(source), path)
     # Files written for versions before 0.9.0 rely on the working directory.
     return os.path.abspath(path if os.path.exists(path) and not os.path.exists(resolved) else resolved)

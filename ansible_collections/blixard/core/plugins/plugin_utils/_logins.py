@@ -13,15 +13,15 @@ from typing import Any
 
 from ansible_collections.blixard.core.plugins.module_utils import _public_keys, _saved_text
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._vm_user_data import keys_of, password_hash
+from ansible_collections.blixard.core.plugins.module_utils._vm_user_data import parse_keys, password_hash
 
 FILE_BYTES_MAX = 1 << 20
 
-Find = Callable[[str, str], str]
+FileFinder = Callable[[str, str], str]
 """Maps an option name and a path to the file on the controller."""
 
 
-def of_vm(args: Mapping, find: Find, within: str = "") -> dict:
+def prepare_vm_login(args: Mapping, find: FileFinder, within: str = "") -> dict:
     """Return one VM's options with key files replaced by their keys, and the password by its hash.
 
     :raises ApiError: naming the invalid option.
@@ -36,21 +36,23 @@ def of_vm(args: Mapping, find: Find, within: str = "") -> dict:
     if password is not None:
         password = str(password)
         if _saved_text.is_in_typographic_quotes(password):
-            message = "the value is enclosed in typographic quotes, which would become part of the password: use straight quotes"
+            message = "the typographic quotes would become part of the password: use straight quotes"
             raise ApiError("invalid_argument", message, field=field)
         result["password"] = password_hash(password, result, field)
     return result
 
 
-def of_vms(args: Mapping, find: Find) -> dict:
-    """Like `of_vm`, for blixard_vms. A default password is hashed separately for each VM."""
+def prepare_vms_logins(args: Mapping, find: FileFinder) -> dict:
+    """Like `prepare_vm_login`, for blixard_vms. A default password is hashed separately for each VM."""
     result, inherited = dict(args), None
     if isinstance(args.get("defaults"), Mapping):
         result["defaults"] = _with_keys(args["defaults"], find, "defaults.")
         inherited = result["defaults"].pop("password", None)
     if isinstance(args.get("vms"), (list, tuple)):
         result["vms"] = [
-            of_vm(_with_password(item, inherited), find, f"vms[{at}].") if isinstance(item, Mapping) else item
+            prepare_vm_login(_with_password(item, inherited), find, f"vms[{at}].")
+            if isinstance(item, Mapping)
+            else item
             for at, item in enumerate(args["vms"])
         ]
     return result
@@ -60,19 +62,19 @@ def _with_password(item: Mapping, inherited: Any) -> Mapping:
     return dict(item, password=inherited) if item.get("password") is None else item
 
 
-def _with_keys(args: Mapping, find: Find, within: str) -> dict:
+def _with_keys(args: Mapping, find: FileFinder, within: str) -> dict:
     given = args.get("ssh_keys")
     if isinstance(given, str):
         given = [given]  # Ansible would split the string at commas
     if not isinstance(given, (list, tuple)):
         return dict(args)
-    keys = [key for at, entry in enumerate(given) for key in _keys(str(entry), find, f"{within}ssh_keys[{at}]")]
+    keys = [key for at, entry in enumerate(given) for key in _read_keys(str(entry), find, f"{within}ssh_keys[{at}]")]
     return dict(args, ssh_keys=keys)
 
 
-def _keys(given: str, find: Find, field: str) -> list[str]:
+def _read_keys(given: str, find: FileFinder, field: str) -> list[str]:
     if _public_keys.is_key(given) or not given.strip():
-        return keys_of(given, field)
+        return parse_keys(given, field)
     path = find(field, os.path.expanduser(given))
     try:
         with open(path, "rb") as file:

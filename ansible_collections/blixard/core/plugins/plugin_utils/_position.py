@@ -30,7 +30,9 @@ def load(path: Path) -> Position | None:
     except FileNotFoundError:
         return None
     except (KeyError, TypeError, ValueError):
-        raise ValueError(f"index_file: {path} does not contain an index; remove the file, or use another path") from None
+        raise ValueError(
+            f"index_file: {path} does not contain an index; remove the file, or use another path"
+        ) from None
 
 
 def save(path: Path, position: Position) -> None:

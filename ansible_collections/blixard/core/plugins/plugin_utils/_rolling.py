@@ -8,18 +8,18 @@ from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._text import binary_size
 
-MOVES = ("live", "offline", "restart")
-LEFT_HALF_WAY = "unfinished in an earlier run"
+MIGRATION_WAYS = ("live", "offline", "restart")
+RESUMED_REASON = "unfinished in an earlier run"
 
 
-def turns(works, seen, at_once=1, without_majority=False):
+def batches(hosts, seen, at_once=1, without_majority=False):
     """Return the batches of hosts that are out of service at the same time, in order.
 
     A host that an earlier run left unfinished comes first, because it is already out of service. The leader comes last,
     so that leadership changes only once. The only exception is the host that controls the run, which follows in a batch
     of its own.
 
-    :param works: the hosts, each with `host`, `node`, `due`, `left` and `steers`.
+    :param hosts: the hosts, each with `host`, `node`, `due`, `left` and `steers`.
     :param seen: the result of blixard_node_info.
     """
     members = {node["name"]: node["member"] or {} for node in seen["nodes"]}
@@ -27,42 +27,42 @@ def turns(works, seen, at_once=1, without_majority=False):
     def leads(work):
         return bool(members.get(work["node"], {}).get("leads"))
 
-    due = [work for work in works if work["due"]]
+    due = [work for work in hosts if work["due"]]
     due.sort(key=lambda work: (work["steers"], not work["left"], leads(work)))
     most_voters = at_once if without_majority else max(1, seen["can_miss"])
     found = []
     while due:
-        turn, voters = [], 0
+        batch, voters = [], 0
         for candidate in due:
             votes = bool(members.get(candidate["node"], {}).get("votes"))
-            alone = candidate["steers"] and due[0] is not candidate
-            if len(turn) < at_once and voters + votes <= most_voters and not alone:
-                turn.append(candidate)
+            needs_own_batch = candidate["steers"] and due[0] is not candidate
+            if len(batch) < at_once and voters + votes <= most_voters and not needs_own_batch:
+                batch.append(candidate)
                 voters += votes
-        due = [work for work in due if work not in turn]
-        found.append([work["host"] for work in turn])
+        due = [work for work in due if work not in batch]
+        found.append([work["host"] for work in batch])
     return found
 
 
-def forecast(works, order):
+def forecast(hosts, order):
     """Describe a planned run: each host's reasons, each VM's step, and the totals for each VM return policy.
 
-    :param works: as for `turns`, plus `why`, `packages`, `plan` (an operation or None), and `homes` (the names of the
+    :param hosts: as for `batches`, plus `why`, `packages`, `plan` (an operation or None), and `homes` (the names of the
         VMs that return to the host).
-    :param order: the result of `turns`.
+    :param order: the result of `batches`.
     """
-    by_host = {work["host"]: work for work in works}
+    by_host = {work["host"]: work for work in hosts}
     lines = []
-    for work in works:
+    for work in hosts:
         if not work["due"]:
             lines.append("{0}: nothing to do".format(work["host"]))
-    plans = [by_host[host] for turn in order for host in turn]
+    plans = [by_host[host] for batch in order for host in batch]
     for work in plans:
         lines.append("{0}: {1}".format(work["host"], _reasons(work)))
         lines += ["  " + _step(step) for step in _steps(work["plan"])]
     if any(_steps(work["plan"]) for work in plans):
         lines += ["", "Totals for each value of blixard_return:"]
-        lines += ["  {0:7} {1}".format(which + ":", _sum(plans, which)) for which in ("pinned", "all", "none")]
+        lines += ["  {0:7} {1}".format(which + ":", _totals(plans, which)) for which in ("pinned", "all", "none")]
     return "\n".join(lines)
 
 
@@ -72,25 +72,25 @@ def _reasons(work):
         count = len(work["packages"])
         reasons.append("{0} package{1} to upgrade".format(count, "" if count == 1 else "s"))
     if work["left"]:
-        reasons.append(LEFT_HALF_WAY)
+        reasons.append(RESUMED_REASON)
     text = ", ".join(reasons) or "custom upgrade tasks"
     return text if work["why"] else text + "; the host is drained if a reboot becomes necessary"
 
 
 def _step(step):
-    if step["way"] in MOVES:
+    if step["way"] in MIGRATION_WAYS:
         size = ": " + binary_size(step["bytes"]) if step["bytes"] else ""
         return "{0} to {1}{2}".format(step["name"], step["target"] or "a node selected at that time", size)
     text = "{0} is shut down" if step["way"] == "shut_down" else "{0} stays"
     return "{0}: {1}".format(text.format(step["name"]), step["reason"])
 
 
-def _sum(plans, which):
+def _totals(plans, which):
     """Total the migrations, bytes and time of the run. A VM that does not return may have to migrate again."""
     where, sizes, moved, rate = {}, {}, [], _rate(plans)
     for work in plans:
         for step in _steps(work["plan"]):
-            if step["way"] in MOVES:
+            if step["way"] in MIGRATION_WAYS:
                 where[step["name"]], sizes[step["name"]] = work["node"], step["bytes"]
     targets = {step["name"]: step["target"] for work in plans for step in _steps(work["plan"])}
     done = set()
@@ -145,10 +145,10 @@ def table(outcomes):
                 outcome["host"],
                 outcome["result"],
                 str(len(outcome.get("packages", ())) or "-"),
-                _moves(outcome.get("drain")),
-                _reboot(outcome),
-                _moves(outcome.get("return")),
-                ", ".join(outcome.get("why", ())) or (LEFT_HALF_WAY if outcome.get("resumed") else "-"),
+                _migrations_cell(outcome.get("drain")),
+                _reboot_cell(outcome),
+                _migrations_cell(outcome.get("return")),
+                ", ".join(outcome.get("why", ())) or (RESUMED_REASON if outcome.get("resumed") else "-"),
             )
         )
         texts = [outcome["message"], *outcome.get("notes", ())]
@@ -157,26 +157,26 @@ def table(outcomes):
     lines = ["  ".join(cell.ljust(width) for cell, width in zip(row, widths)).rstrip() for row in rows]
     rebooted = sum(bool(outcome.get("rebooted")) for outcome in outcomes)
     summary = "{0} of {1} hosts rebooted".format(rebooted, len(outcomes))
-    finished = sum(map(_only_finished, outcomes))
+    finished = sum(map(_is_only_resumed, outcomes))
     if finished:
-        summary += ", and {0} from an earlier run finished".format(finished)
+        summary += ", and {0} resumed from an earlier run".format(finished)
     return "\n".join([summary, *lines, *below])
 
 
-def _only_finished(outcome):
+def _is_only_resumed(outcome):
     """Return whether this run only returned a host to service that an earlier run had drained."""
     return bool(outcome.get("resumed")) and outcome["result"] == "done" and not outcome.get("rebooted")
 
 
-def _reboot(outcome):
+def _reboot_cell(outcome):
     if outcome.get("rebooted"):
         return duration(outcome["reboot_seconds"])
-    return "no longer needed" if _only_finished(outcome) else "-"
+    return "no longer needed" if _is_only_resumed(outcome) else "-"
 
 
-def _moves(operation):
+def _migrations_cell(operation):
     """Summarize the migrations of a multi-VM operation, such as ``3 in 41 s``."""
-    moved = sum(step["way"] in MOVES and step["state"] == "done" for step in _steps(operation))
+    moved = sum(step["way"] in MIGRATION_WAYS and step["state"] == "done" for step in _steps(operation))
     if not moved:
         return "-"
     return "{0} in {1}".format(moved, duration((operation["since_ms"] - operation["created_at_ms"]) / 1000))

@@ -29,34 +29,38 @@ class Watcher:
 
     def __init__(self, client: Client, types: Collection[str], position: Position | None) -> None:
         self.position = position
-        self.behind = False
+        self.has_backlog = False
         self._client = client
         self._types = set(types)
         self._newest: Position | None = None
         self._vms: dict[str, Json] | None = None
         self._nodes: dict[str, str] | None = None
 
-    def look(self) -> list[Json]:
+    def poll(self) -> list[Json]:
         """Poll the cluster and return the new events.
 
         :raises ApiError: if the poll fails. No event is lost: the next poll returns them.
         """
-        self.behind = False
+        self.has_backlog = False
         status = self._client.call("ClusterService/GetClusterStatus", {})
         newest = Position(status["cluster_id"], status["applied_index"])
         index = self._index(newest)
         records = self._records(index) if self._types & {"change", "gap", "disk_failed"} else []
-        events = [event for record in records for event in _events.of_record(record)]
+        events = [event for record in records for event in _events.record_events(record)]
         if self._types & {"vm_state", "disk_failed"} and newest != self._newest:
             vms = {vm["uuid"]: vm for vm in self._client.call("VmService/ListVms", {})["vms"]}
-            events += _events.of_vms(self._vms, vms)
+            events += _events.vm_events(self._vms, vms)
             self._vms = vms
         nodes = _events.node_states(status["nodes"])
-        events += _events.of_nodes(self._nodes, nodes)
+        events += _events.node_events(self._nodes, nodes)
         self._nodes, self._newest = nodes, newest
         self.position = Position(newest.cluster, records[-1]["index"] if records else index)
-        self.behind = len(records) == BATCH
-        return [_events.defused(dict(item, cluster=newest.cluster)) for item in events if item["type"] in self._types]
+        self.has_backlog = len(records) == BATCH
+        return [
+            _events.escape_templates(dict(item, cluster=newest.cluster))
+            for item in events
+            if item["type"] in self._types
+        ]
 
     def _index(self, newest: Position) -> int:
         """Return the log index after which records are new."""

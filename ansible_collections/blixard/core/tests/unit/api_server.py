@@ -184,10 +184,12 @@ def raw_reply(status, text):
     return lambda handler: handler.send_body(status, "text/plain", text.encode("utf-8"))
 
 
-def error(code, message, status=400, field="", retry_after=None):
+def error(code, message, status=400, field="", retry_after=None, reason=None):
     payload = {
         "error": {"code": code, "message": message, "field": field, "retry_after": retry_after}
     }
+    if reason:
+        payload["error"]["reason"] = reason
     data = json.dumps(payload).encode("utf-8")
     return lambda handler: handler.send_body(status, "application/json", data)
 

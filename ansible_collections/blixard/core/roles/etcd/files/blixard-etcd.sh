@@ -237,7 +237,7 @@ require_healthy() {
             unreachable="$unreachable $url"
         fi
     done
-    [ "$healthy" -ge "$1" ] || fail "etcd would lose quorum without this member, because these members are unreachable:$unreachable"
+    [ "$healthy" -ge "$1" ] || fail "etcd needs this member for quorum while these are unreachable:$unreachable"
 }
 
 setting() {

@@ -71,7 +71,11 @@ sys.path.insert(0, str(Path(__file__).absolute().parents[7]))
 try:
     from ansible_collections.blixard.core.plugins.module_utils._client import Client
     from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-    from ansible_collections.blixard.core.plugins.plugin_utils._api_options import AWAY, api_params, expanded
+    from ansible_collections.blixard.core.plugins.plugin_utils._api_options import (
+        UNREACHABLE_CODES,
+        api_params,
+        expand_path,
+    )
     from ansible_collections.blixard.core.plugins.plugin_utils._events import TYPES
     from ansible_collections.blixard.core.plugins.plugin_utils._position import Position, load, save
     from ansible_collections.blixard.core.plugins.plugin_utils._watcher import Watcher
@@ -94,29 +98,29 @@ async def main(queue: asyncio.Queue, args: dict[str, Any]) -> None:
     args = {"interval": 5, "timeout": 30} | {name: value for name, value in args.items() if value not in ("", None)}
     interval = _number(args, "interval", float, least=0.05)
     after = Position("", _number(args, "after_index", int, least=0)) if "after_index" in args else None
-    file = Path(expanded(args["index_file"])) if "index_file" in args else None
+    file = Path(expand_path(args["index_file"])) if "index_file" in args else None
     saved = load(file) if file else None
     # Not `client_for`: two sources would share its connection from two threads.
     params = api_params(dict(args, timeout=_number(args, "timeout", float, least=0.1), retries=0))
     watcher = Watcher(Client(params.pop("endpoint"), **params), _types(args), saved or after)
     while True:
-        for event in await _look(watcher, interval):
+        for event in await _poll(watcher, interval):
             await queue.put({"blixard": event})
         if file and watcher.position != saved:
             saved = watcher.position
             await asyncio.to_thread(save, file, saved)
-        if not watcher.behind:
+        if not watcher.has_backlog:
             await asyncio.sleep(interval)
 
 
-async def _look(watcher: Watcher, interval: float) -> list[dict[str, Any]]:
+async def _poll(watcher: Watcher, interval: float) -> list[dict[str, Any]]:
     """Return the new events, retrying while the cluster is unreachable."""
     warned = False
     while True:
         try:
-            events = await asyncio.to_thread(watcher.look)
+            events = await asyncio.to_thread(watcher.poll)
         except ApiError as error:
-            if error.code not in AWAY and not error.transient:
+            if error.code not in UNREACHABLE_CODES and not error.transient:
                 raise
             if not warned:
                 _log.warning("blixard: the cluster is unreachable; retrying every %g s: %s", interval, error)

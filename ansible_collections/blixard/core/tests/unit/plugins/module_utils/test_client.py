@@ -18,7 +18,7 @@ from ansible_collections.blixard.core.plugins.module_utils._client import (
     new_request_id,
 )
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, from_unix
-from ansible_collections.blixard.core.plugins.module_utils._http import read_endpoints
+from ansible_collections.blixard.core.plugins.module_utils._http import parse_endpoints
 from ansible_collections.blixard.core.tests.unit.api_server import (
     error,
     hang_up,
@@ -118,6 +118,14 @@ def test_a_refusal_is_final_and_names_its_field(api, client):
     assert api.connections == 1
 
 
+@pytest.mark.parametrize("reason", ["node_full", None])
+def test_the_result_has_a_reason_only_if_the_daemon_gave_one(api, client, reason):
+    api.script(APPLY, error("resource_exhausted", "no capacity", reason=reason))
+    with pytest.raises(ApiError) as caught:
+        client.call(APPLY, {})
+    assert caught.value.result()["error"].get("reason") == reason
+
+
 def test_silence_ends_with_an_unknown_outcome_and_no_second_attempt(api):
     done = threading.Event()
     client = Client([api.endpoint], timeout=0.2)
@@ -203,7 +211,7 @@ def test_a_socket_nobody_listens_on_is_retried_then_named(short_dir):
 
 def test_a_closed_socket_names_the_group():
     failure = from_unix(PermissionError(13, "denied"), "/run/blixard/api.sock", "unix:///x")
-    assert "may not open /run/blixard/api.sock: add the user to group blixard" in str(failure)
+    assert "has no permission to open /run/blixard/api.sock: add the user to group blixard" in str(failure)
     assert not failure.transient
 
 
@@ -233,7 +241,7 @@ def test_a_name_that_no_header_can_carry_is_refused(caller):
 
 def test_tls_without_the_ca_says_how_to_give_it(tls_api):
     server, _ca_file = tls_api
-    with pytest.raises(ApiError, match="give the cluster's CA with ca_file or BLIXARD_CA_FILE"):
+    with pytest.raises(ApiError, match="set ca_file or BLIXARD_CA_FILE to the cluster's CA certificate"):
         Client([server.endpoint], token="blx_secret").call(LIST, {})
     assert server.requests == []
 
@@ -250,7 +258,7 @@ def test_a_missing_token_is_hinted_at(tls_api):
     server, ca_file = tls_api
     server.script(LIST, error("unauthenticated", "a token is needed", status=401))
     client = Client([server.endpoint], ca_file=ca_file)
-    with pytest.raises(ApiError, match="a token is needed; give token or BLIXARD_TOKEN"):
+    with pytest.raises(ApiError, match="a token is needed; set token or BLIXARD_TOKEN"):
         client.call(LIST, {})
     client.close()
 
@@ -278,21 +286,21 @@ def test_a_malformed_token_is_refused_without_showing_it(token):
 )
 def test_malformed_endpoints_are_refused(text):
     with pytest.raises(ApiError) as caught:
-        read_endpoints([text])
+        parse_endpoints([text])
     assert (caught.value.code, caught.value.field) == ("invalid_argument", "endpoint")
     assert "pw" not in str(caught.value)
 
 
 def test_an_endpoint_without_a_port_has_the_usual_one():
-    (endpoint,) = read_endpoints(["https://[::1]"])
+    (endpoint,) = parse_endpoints(["https://[::1]"])
     assert (endpoint.host, endpoint.port) == ("::1", 8001)
 
 
 def test_several_endpoints_in_one_text_and_those_of_other_wires_are_passed_over():
-    found = read_endpoints(["grpc://a, https://a", "unix:///run/x.sock"])
+    found = parse_endpoints(["grpc://a, https://a", "unix:///run/x.sock"])
     assert [endpoint.text for endpoint in found] == ["https://a:8001", "unix:///run/x.sock"]
-    with pytest.raises(ApiError, match="grpc://a:7001 is for other clients"):
-        read_endpoints(["grpc://a"])
+    with pytest.raises(ApiError, match="grpc://a:7001 is not supported by this collection"):
+        parse_endpoints(["grpc://a"])
 
 
 @pytest.mark.parametrize(
@@ -307,8 +315,8 @@ def test_limits_must_make_sense(options, field):
 
 def test_the_last_item_of_a_stream_counts(api, client):
     api.script(SHARE, lines({"phase": "copying"}, {"phase": "done"}))
-    assert client.final(SHARE, {"name": "a"}) == {"phase": "done"}
-    assert client.final(SHARE, {"name": "a"}) == {"phase": "done"}
+    assert client.stream_last(SHARE, {"name": "a"}) == {"phase": "done"}
+    assert client.stream_last(SHARE, {"name": "a"}) == {"phase": "done"}
     assert api.connections == 1
 
 
@@ -316,7 +324,7 @@ def test_an_error_inside_a_stream_is_raised_and_the_client_stays_usable(api, str
     failure = {"error": {"code": "resource_exhausted", "message": "the disk is full"}}
     api.script(SHARE, lines({"phase": "copying"}, failure))
     with pytest.raises(ApiError, match="the disk is full") as caught:
-        strict.final(SHARE, {})
+        strict.stream_last(SHARE, {})
     assert caught.value.code == "resource_exhausted"
     assert len(api.requests) == 1
     api.script(LIST, reply({"vms": []}))
@@ -325,7 +333,7 @@ def test_an_error_inside_a_stream_is_raised_and_the_client_stays_usable(api, str
 
 def test_a_broken_stream_is_taken_up_again_under_its_id(api, client):
     api.script(SHARE, lines({"phase": "copying"}, broken=True), lines({"phase": "done"}))
-    assert client.final(SHARE, {}) == {"phase": "done"}
+    assert client.stream_last(SHARE, {}) == {"phase": "done"}
     assert len(ids(api)) == 2
     assert len(set(ids(api))) == 1
 
@@ -378,7 +386,7 @@ def test_a_file_that_grows_while_sent_is_cut_at_its_announced_size(api, strict, 
 def test_a_file_that_shrinks_while_sent_is_an_error_of_its_own(api, client, tmp_path):
     path = tmp_path / "disk.img"
     path.write_bytes(b"short")
-    with pytest.raises(ApiError, match="became shorter") as caught:
+    with pytest.raises(ApiError, match="was truncated") as caught:
         client.upload(UPLOAD, {}, str(path), 100)
     assert caught.value.field == "path"
 

@@ -48,7 +48,7 @@ def test_a_vm_moves_home(api, client):
     assert api.of(APPLY)[0]["on_node"] == "demo2"
     assert api.of(MIGRATE)[0]["target_node_id"] == "demo2"
     assert (result["changed"], result["node"], result["away"]) == (True, "demo2", "")
-    assert result["msg"].startswith("web1 moved from demo1 to demo2")
+    assert result["msg"].startswith("web1 migrated from demo1 to demo2")
     assert (result["diff"]["before"], result["diff"]["after"]) == (
         "node: demo1\n",
         "name: web1\nnode: demo2\n",
@@ -68,7 +68,7 @@ def test_without_a_home_nothing_moves(api, client, wish):
 
 
 def away(result, why):
-    said = "web1 is already as wanted; it is on demo1, since " + why
+    said = "web1 is already up to date; the VM stays on demo1 because " + why
     assert (result["changed"], result["node"]) == (False, "demo1")
     assert (result["away"], result["msg"]) == (why, said)
 
@@ -83,16 +83,16 @@ def test_a_drained_home_keeps_it_away(api, client, check_mode):
 
 def test_a_dead_home_keeps_it_away(api, client):
     api.script(NODES, reply({"nodes": [node(name="demo2", silent_since_ms=1)]}))
-    away(run(client), "demo2 does not answer")
+    away(run(client), "demo2 is unreachable")
 
 
 def test_whoever_moves_it_is_left_alone(api, client):
     home = plan("transferring", kind="return_vms", target="demo2")
     home["steps"][0]["state"] = "waiting"
     api.script(LIST, reply({"operations": [home]}))
-    away(run(client), "operation 0000000a (return_vms) moves it")
+    away(run(client), "operation 0000000a (return_vms) is migrating the VM")
     api.script(LIST, reply({"operations": [operation("transferring", target="demo3")]}))
-    away(run(client), "operation 0000000a moves it to demo3")
+    away(run(client), "operation 0000000a is migrating the VM to demo3")
 
 
 def test_a_drain_that_begins_at_that_moment(api, client):
@@ -113,4 +113,4 @@ def test_a_full_home_fails(api, client):
 def test_check_mode_says_that_it_would_move(api, client):
     api.script(MIGRATE, reply({"operation": operation("preparing", id="", seconds_left=0)}))
     result = run(client, True)
-    assert (result["changed"], result["msg"]) == (True, "web1 would move from demo1 to demo2: 0.0 KiB")
+    assert (result["changed"], result["msg"]) == (True, "web1 would migrate from demo1 to demo2: 0.0 KiB")

@@ -67,7 +67,7 @@ def test_present_bytes_are_not_sent(api, client, disk, sha256):
     result = run(client, path=disk)
     assert [request.method for request in api.requests] == [APPLY]
     assert not result["changed"]
-    assert result["msg"].endswith("is already there")
+    assert result["msg"].endswith("is already present")
 
 
 def test_an_upload_that_another_one_overtook_changed_nothing(api, client, disk, sha256):
@@ -82,7 +82,7 @@ def test_check_mode_sends_no_bytes(api, client, disk):
     assert api.of(APPLY)[0]["dry_run"] is True
     assert len(api.requests) == 1
     assert result["changed"]
-    assert result["msg"].endswith("would be brought in")
+    assert result["msg"].endswith("would be imported")
 
 
 def test_a_given_checksum_is_taken_at_its_word(api, client, disk):
@@ -105,7 +105,7 @@ def test_a_file_is_compared_with_its_checksum_when_the_name_is_new(api, client, 
     assert all(sent["dry_run"] for sent in api.of(APPLY)), "nothing is recorded"
     result = run(client, path=disk, sha256=sha256)
     assert [sent["dry_run"] for sent in api.of(APPLY)[2:]] == [True, False]
-    assert result["msg"].endswith("the content of old:1, which is stored once")
+    assert result["msg"].endswith("same content as old:1 and stored only once")
 
 
 @pytest.mark.parametrize(
@@ -118,7 +118,7 @@ def test_the_node_reads_the_source_when_the_name_is_new(api, client, source, met
     result = run(client, sha256=SHA, **source)
     assert [sent["dry_run"] for sent in api.of(APPLY)] == [True], "nothing is recorded unread"
     assert api.of(method)[0]["sha256"] == SHA
-    assert result["msg"].endswith("the content of old:1, which is stored once")
+    assert result["msg"].endswith("same content as old:1 and stored only once")
 
 
 def test_a_checksum_alone_names_what_is_there(api, client):
@@ -189,7 +189,7 @@ def test_a_url_without_a_checksum_is_fetched_once(api, client):
     assert first["changed"] and 'sha256: "{0}"'.format(SHA) in first["diff"]["after"]
     api.script(APPLY, reply(compared(seen=image())))
     second = run(client, url="https://h/a")
-    assert (second["changed"], second["msg"]) == (False, "13.2 MB, sha256 abab… is already there")
+    assert (second["changed"], second["msg"]) == (False, "13.2 MB, sha256 abab… is already present")
     assert api.of(FETCH) == [{"name": "tiny", "version": "1", "url": "https://h/a"}]
 
 
@@ -204,7 +204,7 @@ def test_a_url_whose_recorded_bytes_are_lost_is_fetched_again(api, client):
 def test_check_mode_fetches_nothing(api, client):
     api.script(GET, error("not_found", "no image", status=404), reply({"image": image()}))
     fresh = run(client, True, url="https://h/a")
-    assert (fresh["changed"], fresh["msg"]) == (True, "tiny:1 would be fetched")
+    assert (fresh["changed"], fresh["msg"]) == (True, "tiny:1 would be downloaded")
     api.script(APPLY, reply(compared(seen=image())))
     assert not run(client, True, url="https://h/a")["changed"]
     assert api.of(APPLY) == [{"name": "tiny", "version": "1", "sha256": SHA, "dry_run": True}]
@@ -214,7 +214,7 @@ def test_check_mode_fetches_nothing(api, client):
 def test_an_import_that_ends_early_is_a_failure(api, client):
     api.script(GET, error("not_found", "no image", status=404))
     api.script(SHARE, lines({"phase": "copying", "image": None, "changed": False}))
-    with pytest.raises(ApiError, match="without saying that it is done"):
+    with pytest.raises(ApiError, match="without reporting completion"):
         run(client, node_path="/import/tiny.img")
 
 
@@ -291,11 +291,11 @@ def test_a_copy_that_does_not_come_fails_the_task(api, client):
     api.script(APPLY, reply(compared(seen=image())))
     stuck = dict(transfer("demo2"), phase="failed", reason="pinned on demo2", problem="no room")
     api.script(WATCH, lines({"transfers": [stuck]}))
-    with pytest.raises(ApiError, match="tiny:1 did not come to demo2: no room"):
+    with pytest.raises(ApiError, match="tiny:1 was not transferred to demo2: no room"):
         run(client, pinned=["demo2"])
 
 
 def test_without_a_source_the_image_has_to_be_there(api, client):
     api.script(GET, error("not_found", "there is no image tiny:1"))
-    with pytest.raises(ApiError, match="give path, node_path or url"):
+    with pytest.raises(ApiError, match="set path, node_path or url"):
         run(client, replicas=2)

@@ -17,7 +17,7 @@ from ansible_collections.blixard.core.plugins.module_utils._migrate import (
 from ansible_collections.blixard.core.tests.unit.api_server import error, reply
 from ansible_collections.blixard.core.tests.unit.values import operation, options, vm
 
-MOVED = "web1 moved from demo1 to demo2 in 12.3 s; its guest stood still for 0.24 s"
+MOVED = "web1 migrated from demo1 to demo2 in 12.3 s; downtime 0.24 s"
 
 
 def run(client, check_mode=False, **given):
@@ -57,7 +57,7 @@ def test_a_vm_is_moved_and_waited_for(api, client):
 def test_one_that_is_there_is_left_alone(api, client):
     result = run(client, node="demo1")
     assert methods(api) == [LIST, VM]
-    assert (result["changed"], result["msg"]) == (False, "web1 is on demo1 already")
+    assert (result["changed"], result["msg"]) == (False, "web1 is already on demo1")
     assert result["diff"]["before"] == result["diff"]["after"]
 
 
@@ -80,7 +80,7 @@ def test_one_to_another_node_is_refused_by_the_cluster(api, client):
 def test_without_wait_nothing_is_waited_for(api, client):
     result = run(client, wait=False)
     assert methods(api) == [LIST, VM, MIGRATE]
-    assert (result["changed"], result["msg"]) == (True, "web1 is on its way to demo2")
+    assert (result["changed"], result["msg"]) == (True, "web1 is migrating to demo2")
 
 
 def test_check_mode_says_how_much_and_how_long(api, client):
@@ -91,9 +91,9 @@ def test_check_mode_says_how_much_and_how_long(api, client):
     assert methods(api) == [LIST, VM, MIGRATE]
     assert api.of(MIGRATE)[0]["dry_run"] is True
     assert result["changed"]
-    assert result["msg"] == "web1 would move from demo1 to demo2: 1.2 GiB, about 15 s"
+    assert result["msg"] == "web1 would migrate from demo1 to demo2: 1.2 GiB, about 15 s"
     api.script(MIGRATE, reply({"operation": dict(planned, seconds_left=0)}))
-    assert run(client, True)["msg"] == "web1 would move from demo1 to demo2: 1.2 GiB"
+    assert run(client, True)["msg"] == "web1 would migrate from demo1 to demo2: 1.2 GiB"
 
 
 def test_check_mode_of_a_vm_that_an_earlier_task_would_make(api, client):
@@ -112,7 +112,7 @@ def test_a_move_that_came_to_nothing_fails(api, client, state, words):
     with pytest.raises(ApiError) as caught:
         run(client)
     result = caught.value.result()
-    assert result["msg"] == "web1 stays on demo1, its move to demo2 " + words
+    assert result["msg"] == "web1 stays on demo1: the migration to demo2 " + words
     assert (result["failed"], result["changed"], result["node"]) == (True, False, "demo1")
 
 

@@ -55,9 +55,9 @@ def test_a_node_is_emptied_and_each_vm_has_its_line(api, client):
         }
     ]
     assert result["msg"].splitlines() == [
-        "demo1 is drained: 1 VM left in 12.3 s",
+        "demo1 is drained: 1 VM migrated in 12.3 s",
         "web1 to demo2: 1.2 GiB",
-        "gpu1 is shut down until the node takes VMs again: it has a device of its host",
+        "gpu1 is shut down until the node is active again: it has a device of its host",
     ]
     assert (result["changed"], result["node"]["state"]) == (True, "drained")
     assert result["diff"]["before"] == "state: active\nweb1: demo1\n"
@@ -117,7 +117,7 @@ def test_check_mode_says_what_would_move(api, client):
 
 def test_an_empty_node_is_drained_at_once(api, client):
     api.script(DRAIN, begun(None))
-    assert run(client, state="drained")["msg"] == "demo1 is drained: no guest was on"
+    assert run(client, state="drained")["msg"] == "demo1 is drained: no guest was running"
     assert run(client, True, state="drained")["changed"]
 
 
@@ -129,18 +129,18 @@ def test_vms_come_home_to_a_node_that_takes_them_again(api, client):
     result = run(client, return_vms="pinned")
     assert (api.of(RETURN)[0]["which"], api.of(RETURN)[0]["uncordon"]) == ("pinned", True)
     assert UNCORDON not in methods(api), "in between somebody else could move them"
-    assert result["msg"].startswith("demo1 takes VMs; 1 VM returned in 12.3 s")
+    assert result["msg"].startswith("demo1 is active; 1 VM migrated back in 12.3 s")
     assert result["warnings"] == ["VM db1 stays on node demo2: no room"]
     assert result["node"]["state"] == "active"
     api.script(NODES, reply({"nodes": [node("drained")]}))
     planned = run(client, True, return_vms="all")
-    assert planned["msg"].startswith("demo1 would take VMs; 1 VM, 1.2 GiB would return")
+    assert planned["msg"].startswith("demo1 would be active; 1 VM, 1.2 GiB would migrate back")
 
 
 def test_without_its_vms_it_is_uncordoned_alone(api, client):
     api.script(NODES, reply({"nodes": [node("cordoned")]}))
     api.script(UNCORDON, reply({"node": node(), "changed": True}))
-    assert run(client, True)["msg"] == "demo1 would take VMs"
+    assert run(client, True)["msg"] == "demo1 would be active"
     result = run(client)
     assert (result["changed"], result["node"]["state"]) == (True, "active")
     assert methods(api).count(UNCORDON) == 1
@@ -149,14 +149,14 @@ def test_without_its_vms_it_is_uncordoned_alone(api, client):
 def test_a_second_time_nothing_returns(api, client):
     api.script(RETURN, begun(None, changed=False))
     result = run(client, return_vms="all")
-    assert (result["changed"], result["msg"]) == (False, "demo1 takes VMs already")
+    assert (result["changed"], result["msg"]) == (False, "demo1 is already active")
     assert UNCORDON not in methods(api)
     assert run(client)["changed"] is False
 
 
 def test_a_node_is_cordoned_with_a_reason(api, client):
     api.script(CORDON, reply({"node": node("cordoned", reason="x"), "changed": True}))
-    assert run(client, True, state="cordoned")["msg"] == "demo1 would take no new VMs"
+    assert run(client, True, state="cordoned")["msg"] == "demo1 would be cordoned"
     assert run(client, state="cordoned", reason="x")["changed"]
     assert api.of(CORDON) == [{"name": "demo1", "reason": "x"}]
     api.script(NODES, reply({"nodes": [node("cordoned", reason="x")]}))
@@ -169,5 +169,5 @@ def test_nodes_that_there_are_not(api, client):
     with pytest.raises(ApiError, match=r"name: there is no node demo1 \(nodes: demo2\)"):
         run(client)
     api.script(NODES, reply({"nodes": [{"name": "demo1"}]}))
-    with pytest.raises(ApiError, match="older than 0.8.0"):
+    with pytest.raises(ApiError, match="0.8.0 or later"):
         run(client)

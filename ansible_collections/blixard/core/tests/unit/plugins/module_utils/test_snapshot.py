@@ -59,7 +59,7 @@ def test_one_that_is_there_is_left_alone(api, client):
     api.script(LIST, listed(snapshot()))
     result = run(client, description="another text")
     assert methods(api) == [LIST]
-    assert (result["changed"], result["msg"]) == (False, "snapshot s1 of web1 is already there")
+    assert (result["changed"], result["msg"]) == (False, "snapshot s1 of web1 is already present")
     assert result["diff"]["before"] == result["diff"]["after"]
 
 
@@ -194,4 +194,4 @@ def test_a_revert_that_is_pending_already_is_waited_for(api, client):
     api.script(WAIT, ordered(snapshot(), changed=False))
     result = run(client, state="reverted")
     assert methods(api) == [LIST, REVERT, WAIT]
-    assert (result["changed"], result["msg"]) == (False, "web1 was being reverted to s1 already")
+    assert (result["changed"], result["msg"]) == (False, "web1 was already being reverted to s1")

@@ -10,7 +10,7 @@ from ansible_collections.blixard.core.plugins.module_utils._text import (
     brief_line,
     megabytes,
     mib,
-    text_map,
+    string_map,
 )
 
 
@@ -38,11 +38,11 @@ def test_what_is_no_size(text):
 
 
 def test_numbers_become_texts_and_nothing_else_does():
-    assert text_map("labels", {"a": 1, 2: "b", "c": 1.5}) == {"a": "1", "2": "b", "c": "1.5"}
-    assert text_map("labels", None) == {}
+    assert string_map("labels", {"a": 1, 2: "b", "c": 1.5}) == {"a": "1", "2": "b", "c": "1.5"}
+    assert string_map("labels", None) == {}
     for value in (True, None, [], {}):
         with pytest.raises(ApiError, match="quote it"):
-            text_map("labels", {"a": value})
+            string_map("labels", {"a": value})
 
 
 def test_console_lines_lose_their_controls_and_their_length():

@@ -140,7 +140,7 @@ def test_a_rename_is_only_planned_in_check_mode(api, client):
     api.script(APPLY, reply(applied(True, vm(), actions=["rename"])))
     assert run(client, True, new_name="shop")["msg"] == "web1 would be renamed"
     api.script(APPLY, reply(applied(False, vm())))
-    assert run(client, new_name="shop")["msg"] == "shop is already as wanted"
+    assert run(client, new_name="shop")["msg"] == "shop is already up to date"
 
 
 def test_a_vm_is_moved_to_another_tenant_in_one_call(api, client):
@@ -210,7 +210,7 @@ def test_console_text_is_always_asked_for(api, client):
     result = run(client, state="started", wait_for_console="READY 7f3a9c")
     assert api.of(WAIT)[0]["conditions"] == ["running", "console"]
     assert api.of(WAIT)[0]["console_text"] == "READY 7f3a9c"
-    assert result["msg"] == "console says READY 7f3a9c after 3.4 s"
+    assert result["msg"] == "console printed READY 7f3a9c after 3.4 s"
     assert not result["changed"]
 
 
@@ -233,7 +233,7 @@ def test_without_wait_the_report_promises_nothing(api, client):
 @pytest.mark.parametrize(
     ("given", "reply_changes", "text"),
     [
-        ({}, {"changed": False}, "web1 is already as wanted"),
+        ({}, {"changed": False}, "web1 is already up to date"),
         ({}, {"actions": ["update vcpus", "restart"]}, "web1 updated and restarted on demo1 in"),
         ({}, {"before": "name: web1\n"}, "web1 changed on demo1 in"),
         ({}, {}, "web1 created on demo1 in"),
@@ -253,7 +253,7 @@ def test_reports(api, client, given, reply_changes, text):
 def test_a_pending_restart_is_said(api, client):
     api.script(APPLY, reply(applied(True, vm(), actions=["update"], reboot_required=True)))
     result = run(client)
-    assert result["msg"].endswith("; parts take effect at its next start")
+    assert result["msg"].endswith("; some changes take effect at the next start")
     assert result["reboot_required"]
 
 
@@ -261,7 +261,7 @@ def test_new_user_data_does_not_pass_for_applied(api, client):
     actions = ["update user_data, which cloud-init reads at a first boot alone"]
     api.script(APPLY, reply(applied(True, vm(), actions=actions, warnings=["line 3: a tab"])))
     result = run(client, user_data="#cloud-config\n")
-    assert result["msg"].endswith("; its user-data takes effect at its next first boot")
+    assert result["msg"].endswith("; the user data takes effect at the next first boot")
     assert result["warnings"] == ["line 3: a tab"]
 
 
@@ -273,7 +273,7 @@ def test_a_wait_that_times_out_says_what_was_seen_and_where_to_look(api, client)
         run(client, state="started", wait_timeout=2, wait_for_console="READY")
     assert str(caught.value) == (
         "after 2 s web1 is failed on demo1 (no bootable device); waited for running and "
-        "'READY' on the console. Look at its console: blixard console web1"
+        "'READY' on the console. Check its console: blixard console web1"
     )
     result = caught.value.result()
     assert (result["failed"], result["changed"]) == (True, True)
@@ -371,7 +371,7 @@ def test_check_mode_says_where_a_new_vm_would_go_and_why(api, client):
     api.script(APPLY, reply(applied(True, vm(node="demo2"), actions=["create"], nodes=nodes)))
     result = run(client, True, image="tiny:1", placement={"apart": ["web"], "node_labels": {"ssd": 1}})
     assert result["msg"] == "web1 would be created on demo2"
-    assert result["diff"]["prepared"] == "demo2 gets web1\ndemo1 cannot take web1: it is drained"
+    assert result["diff"]["prepared"] == "demo2 is selected for web1\ndemo1 cannot host web1: it is drained"
     assert api.of(APPLY)[0]["spec"]["placement"] == {
         "apart": ["web"],
         "together": [],

@@ -71,7 +71,7 @@ def test_a_deleted_volume_is_waited_for_until_it_is_gone(api, client):
     ("state", "seen", "text"),
     [
         ("absent", None, "data is already absent"),
-        ("present", volume(), "data is already as wanted"),
+        ("present", volume(), "data is already up to date"),
     ],
 )
 def test_what_is_so_already_is_said(api, client, state, seen, text):

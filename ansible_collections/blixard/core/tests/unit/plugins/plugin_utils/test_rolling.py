@@ -9,7 +9,7 @@ from ansible_collections.blixard.core.plugins.plugin_utils._rolling import (
     duration,
     forecast,
     table,
-    turns,
+    batches,
 )
 
 
@@ -41,18 +41,18 @@ def plan(*steps, seconds=10):
 
 def test_the_leader_comes_last_and_who_was_left_half_way_first():
     works = [work("a"), work("b", due=False), work("c"), work("d", left=True)]
-    assert turns(works, seen("ABCD")) == [["d"], ["c"], ["a"]]
+    assert batches(works, seen("ABCD")) == [["d"], ["c"], ["a"]]
     works[2]["steers"] = True
-    assert turns(works, seen("ABCD"), at_once=9, without_majority=True) == [["d", "a"], ["c"]]
+    assert batches(works, seen("ABCD"), at_once=9, without_majority=True) == [["d", "a"], ["c"]]
 
 
 def test_voters_go_as_far_as_the_cluster_can_miss_them():
     works = [work(host) for host in "abcdef"]
     cluster = seen("ABCDE", agents="F", can_miss=2)
-    assert turns(works, cluster, at_once=3) == [["b", "c", "f"], ["d", "e"], ["a"]]
-    assert turns(works, cluster, at_once=6, without_majority=True) == [["b", "c", "d", "e", "f", "a"]]
-    assert turns(works, dict(cluster, can_miss=0), at_once=2)[0] == ["b", "f"]
-    assert turns([], cluster) == []
+    assert batches(works, cluster, at_once=3) == [["b", "c", "f"], ["d", "e"], ["a"]]
+    assert batches(works, cluster, at_once=6, without_majority=True) == [["b", "c", "d", "e", "f", "a"]]
+    assert batches(works, dict(cluster, can_miss=0), at_once=2)[0] == ["b", "f"]
+    assert batches([], cluster) == []
 
 
 def test_a_vm_that_does_not_return_may_move_again():
@@ -71,16 +71,16 @@ def test_a_vm_that_does_not_return_may_move_again():
         "b: a new kernel",
     ]
     assert said[-3:] == [
-        "  pinned: 5 moves, 5.0 GiB, about 33 s",
-        "  all:    6 moves, 6.0 GiB, about 40 s",
-        "  none:   4 moves, 4.0 GiB, about 27 s",
+        "  pinned: 5 migrations, 5.0 GiB, about 33 s",
+        "  all:    6 migrations, 6.0 GiB, about 40 s",
+        "  none:   4 migrations, 4.0 GiB, about 27 s",
     ]
 
 
 def test_what_need_not_be():
     upgrade = work("a", why=[], packages=["nginx"])
     assert forecast([upgrade], [["a"]]) == (
-        "a: 1 package to upgrade; it is emptied if that makes a reboot necessary"
+        "a: 1 package to upgrade; the host is drained if a reboot becomes necessary"
     )
     assert forecast([work("a", due=False)], []) == "a: nothing to do"
 
@@ -116,9 +116,9 @@ def test_a_table_has_a_line_for_each_host():
 def test_the_table_counts_a_host_that_an_earlier_run_has_rebooted():
     outcome = {"host": "node1", "result": "done", "resumed": True, "rebooted": False, "message": ""}
     assert table([outcome]).splitlines() == [
-        "0 of 1 hosts rebooted, and 1 finished for an earlier run",
-        "HOST   RESULT  PACKAGES  VMS AWAY  REBOOT         VMS BACK  WHY",
-        "node1  done    -         -         no longer due  -         an earlier run has left it half-way",
+        "0 of 1 hosts rebooted, and 1 resumed from an earlier run",
+        "HOST   RESULT  PACKAGES  VMS AWAY  REBOOT            VMS BACK  WHY",
+        "node1  done    -         -         no longer needed  -         unfinished in an earlier run",
     ]
 
 

@@ -20,7 +20,7 @@ _SIZES = ("memory", "max_memory", "disk", "size", "host_memory")
 _AS_YAML = ("user_data", "network_config")
 
 
-def as_texts(spec, args, within=""):
+def coerce_strings(spec, args, within=""):
     """Return the arguments prepared for string options, and a warning for each value that YAML may have altered.
 
     :param spec: the `argument_spec` of the module.
@@ -29,40 +29,40 @@ def as_texts(spec, args, within=""):
     for name, option in spec.items():
         value, field = args.get(name), within + name
         if option.get("type") == "list" and isinstance(value, (list, tuple)):
-            result[name], found = _items(option, value, field)
+            result[name], found = _coerce_items(option, value, field)
             warnings += found
         elif option.get("type", "str") == "str" and not isinstance(value, (str, type(None))):
-            result[name], warning = _text(name, value, field, option.get("no_log"))
+            result[name], warning = _coerce_string(name, value, field, option.get("no_log"))
             warnings += [warning] if warning else []
         elif "options" in option and isinstance(value, Mapping):
-            result[name], found = as_texts(option["options"], value, field + ".")
+            result[name], found = coerce_strings(option["options"], value, field + ".")
             warnings += found
         elif option.get("type") == "dict" and isinstance(value, Mapping):
             texts = {key: item for key, item in value.items() if isinstance(item, float)}
-            warnings += [_text("", item, field + "." + str(key), False)[1] for key, item in texts.items()]
+            warnings += [_coerce_string("", item, field + "." + str(key), False)[1] for key, item in texts.items()]
     return result, warnings
 
 
-def _items(option, values, field):
+def _coerce_items(option, values, field):
     result, warnings = [], []
     for at, value in enumerate(values):
         item = "{0}[{1}]".format(field, at)
         if option.get("options") and isinstance(value, Mapping):
-            value, found = as_texts(option["options"], value, item + ".")
+            value, found = coerce_strings(option["options"], value, item + ".")
             warnings += found
         elif option.get("elements") == "str" and not isinstance(value, (str, type(None))):
-            value, warning = _text("", value, item, option.get("no_log"))
+            value, warning = _coerce_string("", value, item, option.get("no_log"))
             warnings += [warning] if warning else []
         result.append(value)
     return result, warnings
 
 
-def _text(name, value, field, secret):
+def _coerce_string(name, value, field, secret):
     """Return the value to use for a non-string given to a string option, and a warning or ''."""
     if name in _AS_YAML and isinstance(value, Mapping):
-        return _yaml(name, plain(value)), ""
+        return _yaml(name, untagged(value)), ""
     if name == "content" and isinstance(value, (Mapping, list)):
-        return json.dumps(plain(value), default=str), ""  # as ansible.builtin.copy does
+        return json.dumps(untagged(value), default=str), ""  # as ansible.builtin.copy does
     if isinstance(value, int) and not isinstance(value, bool):
         if name != "mac":
             return value, ""  # an integer converts to a string without loss
@@ -76,9 +76,9 @@ def _text(name, value, field, secret):
     elif isinstance(value, datetime):
         what = "a timestamp"
     elif isinstance(value, Mapping):
-        value, what = plain(value), "a mapping"
+        value, what = untagged(value), "a mapping"
     elif isinstance(value, (list, tuple)):
-        value, what = plain(value), "a list"
+        value, what = untagged(value), "a list"
     else:
         return value, ""
     understood = "" if secret else " and converted to the string {0!r}".format(str(value))
@@ -106,12 +106,12 @@ def _mac(number):
     return ":".join("{0:02d}".format(octet) for octet in (number, *reversed(octets)))
 
 
-def plain(value):
+def untagged(value):
     """Return a value without Ansible's metadata, such as its origin or vault tag."""
     if isinstance(value, Mapping):
-        return {plain(key): plain(item) for key, item in value.items()}
+        return {untagged(key): untagged(item) for key, item in value.items()}
     if isinstance(value, (list, tuple)):
-        return [plain(item) for item in value]
+        return [untagged(item) for item in value]
     for kind in (bool, int, float):
         if isinstance(value, kind):
             return kind(value)

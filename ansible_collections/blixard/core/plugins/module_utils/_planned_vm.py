@@ -11,7 +11,7 @@ from typing import Iterable
 from ansible_collections.blixard.core.plugins.module_utils._change import diff
 
 
-def outline(request: dict, fields: Iterable[str]) -> dict:
+def planned_vm(request: dict, fields: Iterable[str]) -> dict:
     """Return a VM with the keys of a real VM, from an ApplyVm request. Unknown `fields` of its spec are None."""
     spec = {**dict.fromkeys(fields), "labels": {}, "nics": [], "disks": [], **request["spec"]}
     home = request.get("on_node", "").strip("*")

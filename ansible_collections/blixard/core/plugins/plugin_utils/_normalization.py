@@ -14,12 +14,12 @@ from ansible_collections.blixard.core.plugins.module_utils._text import exact_se
 
 DURATIONS = ("autostart_delay", "deadline", "exec_timeout", "stop_timeout", "timeout", "wait_timeout")
 """Options that a module takes as a number of seconds."""
-_OF_FILES = ("network_config", "text", "user_data")
+_FILE_CONTENT_OPTIONS = ("network_config", "text", "user_data")
 """Options often filled by the `file` lookup, which preserves a byte order mark."""
 _VERBATIM = ("argv", "content", "stdin")
 
 
-def respelled(spec: Mapping, args: Mapping) -> tuple[dict, list[str]]:
+def normalize_options(spec: Mapping, args: Mapping) -> tuple[dict, list[str]]:
     """Return the normalized arguments, and a warning for each string in typographic quotes.
 
     :param spec: the `argument_spec` of the module.
@@ -43,20 +43,20 @@ def _value(name: str, option: Mapping, value: Any, field: str, warnings: list[st
         return _options(option["options"], value, field + ".", warnings)
     if isinstance(value, Mapping) and option.get("type") == "dict":
         for key, item in value.items():
-            warnings += quoted(f"{field}.{key}", item)
+            warnings += quote_warnings(f"{field}.{key}", item)
     if not isinstance(value, str) or name in _VERBATIM:
         return value
-    warnings += quoted(field, value)
+    warnings += quote_warnings(field, value)
     if name in DURATIONS and not _is_number(value):
         return (seconds if option["type"] == "int" else exact_seconds)(field, value)
     if name == "mac":
         return _spelling.mac(value)
-    if name in _OF_FILES and value.startswith(_saved_text.MARK):
+    if name in _FILE_CONTENT_OPTIONS and value.startswith(_saved_text.MARK):
         return _saved_text.unmarked(value)
     return value
 
 
-def quoted(field: str, value: Any) -> list[str]:
+def quote_warnings(field: str, value: Any) -> list[str]:
     """Return a warning if the value is in typographic quotes, which YAML treats as part of the string."""
     if isinstance(value, str) and _saved_text.is_in_typographic_quotes(value):
         return [f"{field}: the typographic quotes are part of the value. Use straight quotes if this is not intended"]

@@ -8,20 +8,20 @@ from __future__ import annotations
 
 from typing import Callable
 
-from ansible_collections.blixard.core.plugins.module_utils._change import change
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, naming
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
 from ansible_collections.blixard.core.plugins.module_utils._http import file_size
-from ansible_collections.blixard.core.plugins.module_utils._text import counted, mib
+from ansible_collections.blixard.core.plugins.module_utils._text import format_count, mib
 from ansible_collections.blixard.core.plugins.module_utils._vm import find, wait_until
 
-SILENCE_SECONDS = 300.0
+IDLE_TIMEOUT_SECONDS = 300.0
 """Idle timeout. The node sends nothing while it syncs and inspects the disk."""
 
 
 def import_vm(client: Client, params: dict, check_mode: bool) -> dict:
     """Create a VM from the archive at `path`, unless a VM with that name exists."""
-    request = dict(_sizes(params), name=params["name"], **_beginning(params))
+    request = dict(_size_fields(params), name=params["name"], **_initial_fields(params))
     if params["root_disk"]:  # older nodes lack this field
         request["root_disk"] = params["root_disk"]
 
@@ -29,71 +29,73 @@ def import_vm(client: Client, params: dict, check_mode: bool) -> dict:
         size = file_size(params["path"])
         return {} if check_mode else client.upload("VmService/ImportVm", request, params["path"], size)
 
-    return _once(client, params, check_mode, {"archive": params["path"]}, make)
+    return _create_if_missing(client, params, check_mode, {"archive": params["path"]}, make)
 
 
 def adopt(client: Client, params: dict, check_mode: bool) -> dict:
     """Create a VM from a domain unless the name is taken, or discard a leftover domain."""
     if params["state"] == "discarded":
         return _discard(client, params["domain"], check_mode)
-    sizes = _sizes(params)
+    sizes = _size_fields(params)
     request = {"domain": params["domain"], "spec": dict(sizes, name=params["name"]), "update_mask": list(sizes)}
 
     def make() -> dict:
         if not check_mode:
-            return client.final("VmService/AdoptVm", dict(request, **_beginning(params)), SILENCE_SECONDS)
-        domain = _domain(client, params["domain"])
+            return client.stream_last(
+                "VmService/AdoptVm", dict(request, **_initial_fields(params)), IDLE_TIMEOUT_SECONDS
+            )
+        domain = _find_domain(client, params["domain"])
         if domain is None:
             raise ApiError("not_found", f"this node has no domain {params['domain']}", field="domain")
         # Only warn, because an earlier task may shut the domain down.
         return {"warnings": [f"domain {domain['name']}: {domain['problem']}"] if domain["problem"] else []}
 
-    return _once(client, params, check_mode, {"domain": params["domain"]}, make)
+    return _create_if_missing(client, params, check_mode, {"domain": params["domain"]}, make)
 
 
-def domains(client: Client, params: dict) -> dict:
+def list_domains(client: Client, params: dict) -> dict:
     """List the node's domains that are not VMs of the cluster."""
     found = client.call("VmService/ListForeignDomains", {})["domains"]
     found = [domain for domain in found if params["name"] in (None, domain["name"])]
-    return {"changed": False, "domains": found, "msg": counted(len(found), "domain")}
+    return {"changed": False, "domains": found, "msg": format_count(len(found), "domain")}
 
 
-def _domain(client: Client, name: str) -> dict | None:
-    return next(iter(domains(client, {"name": name})["domains"]), None)
+def _find_domain(client: Client, name: str) -> dict | None:
+    return next(iter(list_domains(client, {"name": name})["domains"]), None)
 
 
 def _discard(client: Client, name: str, check_mode: bool) -> dict:
-    domain = _domain(client, name)
+    domain = _find_domain(client, name)
     if domain and not domain["left_over"]:
         message = f"{name} was not created by Blixard, so Blixard does not remove it: use virsh undefine"
         raise ApiError("failed_precondition", message, field="domain")
     if domain and not check_mode:
         client.call("VmService/DiscardForeignDomain", {"domain": name})
-    return dict(change(f"domain {name}", domain, None, check_mode), vm=None)
+    return dict(change_result(f"domain {name}", domain, None, check_mode), vm=None)
 
 
-def _sizes(params: dict) -> dict:
+def _size_fields(params: dict) -> dict:
     sizes = {f"{option}_mib": mib(option, params[option]) for option in ("memory", "disk") if params[option]}
     return sizes if params["vcpus"] is None else dict(sizes, vcpus=params["vcpus"])
 
 
-def _beginning(params: dict) -> dict:
+def _initial_fields(params: dict) -> dict:
     fields = {"power": "running" if params["start"] else "stopped", "tenant": params["tenant"] or ""}
     return dict(fields, networks=params["networks"]) if params["networks"] else fields  # older nodes lack this field
 
 
-def _once(client: Client, params: dict, check_mode: bool, source: dict, make: Callable[[], dict]) -> dict:
+def _create_if_missing(client: Client, params: dict, check_mode: bool, source: dict, make: Callable[[], dict]) -> dict:
     name = params["name"]
     vm = find(client, name)
     if vm is not None:
         return {"changed": False, "vm": vm, "msg": f"vm {name} already exists"}
-    with naming({"spec.name": "name"}):
+    with map_error_fields({"spec.name": "name"}):
         reply = make()
-    result = change(f"vm {name}", None, dict(source, start=params["start"], **_sizes(params)), check_mode)
+    result = change_result(f"vm {name}", None, dict(source, start=params["start"], **_size_fields(params)), check_mode)
     result.update(vm=reply.get("vm"), warnings=reply.get("warnings", []))
     if params["wait"] and not check_mode:
         try:
             result["vm"] = wait_until(client, params, "running" if params["start"] else "defined")
         except ApiError as error:
-            raise error.after(result)
+            raise error.with_partial(result)
     return result

@@ -14,26 +14,26 @@ from ansible_collections.blixard.core.plugins.module_utils._migrate import ensur
 from ansible_collections.blixard.core.plugins.module_utils._nodes import LIST as NODES
 from ansible_collections.blixard.core.plugins.module_utils._operation import LIST
 
-ANYWHERE = "*"
+NO_HOME = "*"
 """Value of the `node` option that clears a VM's home node."""
 
 
-def bring(client, params, check_mode, result):
+def migrate_home(client, params, check_mode, result):
     """Migrate the VM in `result` to its home node, and update `result` in place.
 
     :raises ApiError: if the migration fails, with the result so far in `partial`.
     """
     vm, home = result["vm"], params["node"]
     # A cluster without home node support has already rejected the task if the VM is on another node.
-    if home in (None, ANYWHERE) or not vm or "home" not in vm or vm["node"] in ("", home):
+    if home in (None, NO_HOME) or not vm or "home" not in vm or vm["node"] in ("", home):
         return
     name = vm["spec"]["name"]
-    why = _kept_away(client, name, home)
+    why = _migration_blocker(client, name, home)
     if not why:
         try:
-            moved = move(client, _as_move(params, name), check_mode)
+            moved = move(client, _migration_params(params, name), check_mode)
         except ApiError as error:
-            why = _kept_away(client, name, home)  # the condition may have just arisen
+            why = _migration_blocker(client, name, home)  # the condition may have just arisen
             if not why:
                 error.partial = dict(result, **error.partial)
                 raise
@@ -50,7 +50,7 @@ def bring(client, params, check_mode, result):
         result["vm"] = dict(vm, node=moved["node"])
 
 
-def _as_move(params, name):
+def _migration_params(params, name):
     return {
         "name": name,
         "node": params["node"],
@@ -63,7 +63,7 @@ def _as_move(params, name):
     }
 
 
-def _kept_away(client, name, home):
+def _migration_blocker(client, name, home):
     """Return the reason why the VM cannot migrate to its home node now, or an empty string."""
     node = next((candidate for candidate in client.call(NODES, {})["nodes"] if candidate["name"] == home), None)
     if node is None:

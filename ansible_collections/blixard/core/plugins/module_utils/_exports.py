@@ -17,13 +17,13 @@ from contextlib import closing
 from itertools import chain
 from typing import BinaryIO, Iterable, Iterator
 
-from ansible_collections.blixard.core.plugins.module_utils._change import change
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
-from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, naming
-from ansible_collections.blixard.core.plugins.module_utils._files import replacing, writing
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
+from ansible_collections.blixard.core.plugins.module_utils._files import atomic_write, convert_write_errors
 from ansible_collections.blixard.core.plugins.module_utils._http import file_sha256
 
-SILENCE_SECONDS = 300.0
+IDLE_TIMEOUT_SECONDS = 300.0
 """Idle timeout. The node reads and hashes an entire disk before it sends the first byte."""
 _ZEROS = bytes(1 << 20)
 _HEAD_BYTES = 5 << 20
@@ -31,10 +31,10 @@ _HEAD_BYTES = 5 << 20
 _BACKUP_HEAD = b"blixard backup 1\n"
 
 
-def backup(client: Client, params: dict, check_mode: bool) -> dict:
+def back_up_state(client: Client, params: dict, check_mode: bool) -> dict:
     """Write the replicated state to `dest`, unless the file already has that content."""
     dest = params["dest"]
-    before = _described(dest)
+    before = _describe_file(dest)
     if before and not params["force"]:
         return _result(dest, before, before, check_mode)
     content = client.stream("MemberService/BackupState", {}, lambda parts: b"".join(map(_data, parts)))
@@ -43,15 +43,15 @@ def backup(client: Client, params: dict, check_mode: bool) -> dict:
         raise ApiError("internal", "the backup arrived incomplete or damaged")
     after = {"size": len(content), "sha256": hashlib.sha256(content).hexdigest()}
     if after != before and not check_mode:
-        with replacing(dest) as target:
+        with atomic_write(dest) as target:
             target.write(content)
     return _result(dest, before, after, check_mode)
 
 
-def image(client: Client, params: dict, check_mode: bool) -> dict:
+def export_image(client: Client, params: dict, check_mode: bool) -> dict:
     """Write an image to `dest`, unless the file already has that content."""
     dest = params["dest"]
-    before = _described(dest)
+    before = _describe_file(dest)
     if before and not params["force"]:
         return _result(dest, before, before, check_mode)
     request = {"name": params["name"], "version": params["version"] or ""}
@@ -60,23 +60,23 @@ def image(client: Client, params: dict, check_mode: bool) -> dict:
     except ApiError as error:
         if not check_mode:
             raise
-        return error.foreseen(dest)
+        return error.check_mode_result(dest)
     after = {"size": found["size_bytes"], "sha256": found["sha256"]}
 
     def receive(extents: Iterator[dict]) -> None:
-        with replacing(dest) as target:
+        with atomic_write(dest) as target:
             _verify(_write(extents, target, dest), after["sha256"], "the image")
 
     if after != before and not check_mode:
         request["version"] = found["version"]  # pin the version, since a newer version may appear
-        client.stream("VmImageService/ExportVmImage", request, receive, SILENCE_SECONDS)
+        client.stream("VmImageService/ExportVmImage", request, receive, IDLE_TIMEOUT_SECONDS)
     return dict(_result(dest, before, after, check_mode), image=found)
 
 
-def vm(client: Client, params: dict, check_mode: bool) -> dict:
+def export_vm(client: Client, params: dict, check_mode: bool) -> dict:
     """Write a VM's archive to `dest`, unless the file already has the same disks and specification."""
     dest = params["dest"]
-    before = _archive_at(dest)
+    before = _describe_archive_file(dest)
     if before and not params["force"]:
         return _result(dest, before, before, check_mode)
 
@@ -84,27 +84,27 @@ def vm(client: Client, params: dict, check_mode: bool) -> dict:
         first = next((part for part in parts if part["total_bytes"]), None)
         if first is None:
             raise ApiError("internal", "the node sent no archive")
-        after = _archive(_data(first), first["total_bytes"])
+        after = _describe_archive(_data(first), first["total_bytes"])
         if after != before and not check_mode:
             seen = [first]
-            with replacing(dest) as target:
-                written = _write(chain([first], _keeping_last(parts, seen)), target, dest)
+            with atomic_write(dest) as target:
+                written = _write(chain([first], _track_last(parts, seen)), target, dest)
                 _verify(written, seen[0]["sha256"], "the archive")
         return after
 
     try:
-        after = client.stream("VmService/ExportVm", {"name": params["name"]}, receive, SILENCE_SECONDS)
+        after = client.stream("VmService/ExportVm", {"name": params["name"]}, receive, IDLE_TIMEOUT_SECONDS)
     except ApiError as error:
         if not check_mode:
             raise
         if (error.code, error.field) != ("failed_precondition", "name"):
-            return error.foreseen(dest)
+            return error.check_mode_result(dest)
         warning = f"{error.message}. Check mode assumes that an earlier task resolves this"
         return {"changed": True, "msg": f"{dest} would be written", "warnings": [warning]}
     return _result(dest, before, after, check_mode)
 
 
-def _keeping_last(parts: Iterator[dict], last: list[dict]) -> Iterator[dict]:
+def _track_last(parts: Iterator[dict], last: list[dict]) -> Iterator[dict]:
     for part in parts:
         last[0] = part
         yield part
@@ -122,10 +122,10 @@ def _write(extents: Iterable[dict], target: BinaryIO, dest: str) -> str:
         for at in range(0, extent["zeros"], len(_ZEROS)):
             digest.update(memoryview(_ZEROS)[: extent["zeros"] - at])
         digest.update(data)
-        with writing(dest):  # otherwise the client would report a connection error
+        with convert_write_errors(dest):  # otherwise the client would report a connection error
             target.seek(extent["zeros"], os.SEEK_CUR)
             target.write(data)
-    with writing(dest):
+    with convert_write_errors(dest):
         target.truncate()
     return digest.hexdigest()
 
@@ -135,21 +135,21 @@ def _verify(sha256: str, expected: str, what: str) -> None:
         raise ApiError("internal", f"{what} arrived incomplete or damaged")
 
 
-def _described(path: str) -> dict | None:
+def _describe_file(path: str) -> dict | None:
     if not os.path.isfile(path):
         return None
-    with naming({"path": "dest"}):
+    with map_error_fields({"path": "dest"}):
         return {"size": os.path.getsize(path), "sha256": file_sha256(path)}
 
 
-def _archive_at(path: str) -> dict | None:
+def _describe_archive_file(path: str) -> dict | None:
     if not os.path.isfile(path):
         return None
-    with writing(path), open(path, "rb") as source:
-        return _archive(source.read(_HEAD_BYTES), os.fstat(source.fileno()).st_size)
+    with convert_write_errors(path), open(path, "rb") as source:
+        return _describe_archive(source.read(_HEAD_BYTES), os.fstat(source.fileno()).st_size)
 
 
-def _archive(head: bytes, size: int) -> dict:
+def _describe_archive(head: bytes, size: int) -> dict:
     """Summarize an archive from its first bytes, for comparison. The export time is left out."""
     try:
         with closing(tarfile.open(fileobj=io.BytesIO(head), mode="r:")) as archive:
@@ -165,4 +165,4 @@ def _archive(head: bytes, size: int) -> dict:
 
 
 def _result(dest: str, before: dict | None, after: dict, check_mode: bool) -> dict:
-    return dict(change(f"{dest} on {socket.gethostname()}", before, after, check_mode), dest=dest, **after)
+    return dict(change_result(f"{dest} on {socket.gethostname()}", before, after, check_mode), dest=dest, **after)

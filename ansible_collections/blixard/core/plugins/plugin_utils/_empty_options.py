@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 _EMPTY_IS_A_VALUE = ("cdrom", "content", "description", "network_config", "reason", "user_data")
-_SELECTING = ("name", "version", "tenants", "prefix")
+_SELECTORS = ("name", "version", "tenants", "prefix")
 """Empty values are kept for these options. Dropping them would make a task act on other or more resources."""
 
 
@@ -18,13 +18,15 @@ def without_empty(spec: Mapping, args: Mapping) -> dict:
     result = {}
     for name, value in args.items():
         option = spec.get(name)
-        is_kept = option is None or option.get("required") or name in _EMPTY_IS_A_VALUE + _SELECTING
+        is_kept = option is None or option.get("required") or name in _EMPTY_IS_A_VALUE + _SELECTORS
         if value != "" or is_kept:
-            result[name] = _within(option["options"], value) if option and "options" in option else value
+            result[name] = (
+                _without_empty_suboptions(option["options"], value) if option and "options" in option else value
+            )
     return result
 
 
-def _within(spec: Mapping, value: object) -> object:
+def _without_empty_suboptions(spec: Mapping, value: object) -> object:
     if isinstance(value, (list, tuple)):
-        return [_within(spec, item) for item in value]
+        return [_without_empty_suboptions(spec, item) for item in value]
     return without_empty(spec, value) if isinstance(value, Mapping) else value
