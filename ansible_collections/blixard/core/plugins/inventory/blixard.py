@@ -6,27 +6,31 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 name: blixard
-short_description: VMs and nodes of a Blixard cluster as hosts
+short_description: Use the VMs and nodes of a Blixard cluster as inventory hosts
 version_added: "0.6.0"
 description:
-  - Has each VM as a host, by one call of the API. The inventory file's name ends in C(blixard.yml) or
-    C(blixard.yaml).
-  - Every VM has the variable C(blixard), the VM as M(blixard.core.blixard_vm_info) returns it, and
-    C(ansible_host), its first address. VMs that have none yet, and those on the network C(user) alone, which takes
-    no connections, are without C(ansible_host).
-  - Options may be templates, which can use lookups and extra variables. One that comes out empty counts as not set.
-  - A relative O(ca_file), and the relative directory of a file cache, are relative to the inventory file.
+  - Adds each VM as a host, using one API call. The name of the inventory file must end in
+    C(blixard.yml) or C(blixard.yaml).
+  - Every VM has the variable C(blixard), which holds the VM as returned by
+    M(blixard.core.blixard_vm_info). C(ansible_host) is the VM's first address. It is not set for a
+    VM that has no address yet, or that is only on the network C(user), which accepts no inbound
+    connections.
+  - Options can be templates that use lookups and extra variables. An option whose template gives an
+    empty result is treated as not set.
+  - A relative O(ca_file), and the relative directory of a file cache, are relative to the inventory
+    file.
   - An unknown option is an error, because a misspelt filter would select every VM.
-  - A VM is left out, with a warning, if its host name is V(localhost), the name of a group such as V(all), or the name
-    of a node in the inventory. Use O(hostnames) to give such a VM another host name.
+  - A VM is left out, with a warning, if its host name is V(localhost), the name of a group such as
+    V(all), or the name of a node in the inventory. Use O(hostnames) to give such a VM another host
+    name.
 options:
   plugin:
-    description: Says that the file is for this plugin.
+    description: Marks the file as a source for this plugin.
     type: str
     required: true
     choices: [blixard.core.blixard]
   endpoint:
-    description: Where the API listens, in order of preference, as for the modules.
+    description: API endpoints in order of preference, in the same format as for the modules.
     type: list
     elements: str
     default:
@@ -39,28 +43,28 @@ options:
     env:
       - name: BLIXARD_TOKEN
   ca_file:
-    description: PEM file with the authority of the cluster's certificates.
+    description: PEM file with the cluster's CA certificate.
     type: str
     env:
       - name: BLIXARD_CA_FILE
   caller:
-    description: What the caller calls itself in the cluster's audit log.
+    description: Caller name to record in the cluster's audit log.
     type: str
     env:
       - name: BLIXARD_CALLER
   timeout:
-    description: Seconds for the call, repeated attempts included.
+    description: Timeout in seconds for the API call, including retries.
     type: float
     default: 30.0
   retries:
-    description: How often to try again after all endpoints were unavailable.
+    description: Number of retries after all endpoints were unavailable.
     type: int
     default: 5
   node:
     description: Only VMs on this node.
     type: str
   labels:
-    description: Only VMs that carry all these labels.
+    description: Only VMs that have all of these labels.
     type: dict
     default: {}
   tenant:
@@ -90,47 +94,51 @@ options:
     version_added: "0.11.0"
   include:
     description:
-      - What becomes a host.
-      - With V(nodes), the cluster's own machines are in the group C(blixard), on which the playbooks of this
-        collection run, and the VMs are in C(blixard_vms). This needs a token without tenants.
-      - A node has the variable C(blixard_node), as M(blixard.core.blixard_node_info) returns it. Its C(ansible_host)
-        is the address at which the other members reach it, unless an earlier inventory source has set one.
+      - The kinds of resource to add as hosts.
+      - With V(nodes), the cluster's nodes are in the group C(blixard), which the playbooks of this
+        collection target, and the VMs are in C(blixard_vms). This requires a token that is not
+        limited to tenants.
+      - A node has the variable C(blixard_node), as returned by M(blixard.core.blixard_node_info).
+        Its C(ansible_host) is the address that the other nodes use to reach it, unless an earlier
+        inventory source has set the variable.
     type: list
     elements: str
     choices: [vms, nodes]
     default: [vms]
     version_added: "0.9.0"
   node_compose:
-    description: Like O(compose), which applies to VMs only, for nodes.
+    description: Equivalent of O(compose) for nodes. O(compose) applies only to VMs.
     type: dict
     default: {}
     version_added: "0.9.0"
   node_groups:
-    description: Like O(groups), which applies to VMs only, for nodes.
+    description: Equivalent of O(groups) for nodes. O(groups) applies only to VMs.
     type: dict
     default: {}
     version_added: "0.9.0"
   node_keyed_groups:
-    description: Like O(keyed_groups), which applies to VMs only, for nodes.
+    description: Equivalent of O(keyed_groups) for nodes. O(keyed_groups) applies only to VMs.
     type: list
     elements: dict
     default: []
     version_added: "0.9.0"
   guest_connection:
     description:
-      - Which VMs are reached by P(blixard.core.guest#connection). V(without_address) are those that have no
-        C(ansible_host).
-      - They also get O(endpoint) and O(ca_file), if the inventory file sets them. The token is never put into host
-        variables; give it to the connection in E(BLIXARD_TOKEN) or C(ansible_blixard_token).
+      - Which VMs use the P(blixard.core.guest#connection) connection. V(without_address) selects
+        the VMs that have no C(ansible_host).
+      - These VMs also get O(endpoint) and O(ca_file), if the inventory file sets them. The token is
+        never stored in host variables. Pass it to the connection in E(BLIXARD_TOKEN) or
+        C(ansible_blixard_token).
     type: str
     choices: [never, without_address, always]
     default: never
     version_added: "0.9.0"
   cache_stale_timeout:
     description:
-      - For how many seconds after O(cache_timeout) the cache is still used, with a warning, if the cluster does not
-        answer. V(0) turns this off. It needs O(cache=true) and a O(cache_plugin) that outlives the run.
-      - An expired cache is not used if the cluster refuses the call, nor with C(--flush-cache) or
+      - Seconds after O(cache_timeout) during which the expired cache is still used, with a warning,
+        if the cluster is unreachable. V(0) disables this fallback. Requires O(cache=true) and a
+        persistent O(cache_plugin).
+      - An expired cache is not used if the cluster rejects the call, or with C(--flush-cache) or
         C(refresh_inventory).
     type: int
     default: 86400
@@ -143,11 +151,11 @@ author:
 """
 
 EXAMPLES = r"""
-# Everything, from this host's own daemon.
+# All VMs, from the local daemon.
 plugin: blixard.core.blixard
 
 ---
-# The VMs of production that run, in groups as tier_web and on_node1.
+# The production VMs, in groups such as running, tier_web and on_node1.
 plugin: blixard.core.blixard
 endpoint: [https://node1.example:8001, https://node2.example:8001]
 ca_file: /etc/blixard/ca.pem
@@ -174,7 +182,7 @@ hostnames:
   - blixard.spec.name ~ '.acme.example'
 
 ---
-# The nodes too, and a cache that stands in for a day when the cluster does not answer.
+# VMs and nodes, with a cache that is used for up to a day if the cluster is unreachable.
 plugin: blixard.core.blixard
 endpoint: https://node1.example:8001
 token: "{{ lookup('ansible.builtin.env', 'PRODUCTION_TOKEN') }}"
@@ -206,10 +214,14 @@ from ansible.plugins.inventory import BaseInventoryPlugin, Cacheable, Constructa
 from ansible_collections.blixard.core.plugins.module_utils import _nodes, _vm
 from ansible_collections.blixard.core.plugins.module_utils._client import client_for
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from ansible_collections.blixard.core.plugins.module_utils._text import counted
-from ansible_collections.blixard.core.plugins.plugin_utils._api_options import AWAY, api_params
-from ansible_collections.blixard.core.plugins.plugin_utils._inventory_file import beside, refuse_unknown, templated
-from ansible_collections.blixard.core.plugins.plugin_utils._texts import plain
+from ansible_collections.blixard.core.plugins.module_utils._text import format_count
+from ansible_collections.blixard.core.plugins.plugin_utils._api_options import UNREACHABLE_CODES, api_params
+from ansible_collections.blixard.core.plugins.plugin_utils._inventory_file import (
+    resolve_path,
+    reject_unknown,
+    render_templates,
+)
+from ansible_collections.blixard.core.plugins.plugin_utils._string_coercion import untagged
 
 NODES_GROUP = "blixard"
 VMS_GROUP = "blixard_vms"
@@ -234,27 +246,27 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         self._read_config_data(path)
         params = api_params(self.get_options())
         try:
-            seen = self._cached(params, refresh=not cache) if self.get_option("cache") else self._ask(params)
+            seen = self._fetch_cached(params, refresh=not cache) if self.get_option("cache") else self._fetch(params)
         except ApiError as error:
             raise AnsibleParserError(f"blixard: {error}") from None
         # Without nodes the VMs stay in `ungrouped`, as playbooks for earlier versions expect.
         group = inventory.add_group(VMS_GROUP) if seen["nodes"] else None
         for node in seen["nodes"]:
             self._add_node(node)
-        self._add_vms(self._filtered(seen["vms"]), group)
+        self._add_vms(self._apply_filters(seen["vms"]), group)
 
     def set_options(self, task_keys: Any = None, var_options: Any = None, direct: Any = None) -> None:
         """Render templates first. Otherwise Ansible would reject a template as a number, or split it at commas."""
         self.templar.available_variables = var_options or {}
-        self._written = written = templated(direct or {}, self.templar.template)
+        self._file_options = written = render_templates(direct or {}, self.templar.template)
         super().set_options(task_keys, var_options, written)
-        refuse_unknown(direct or {}, self.option_definitions, self._source)
+        reject_unknown(direct or {}, self.option_definitions, self._source)
         in_files = self.get_option("cache_plugin").rpartition(".")[2] in FILE_CACHES
         for name in ("ca_file", "cache_connection") if in_files else ("ca_file",):
             if name in written:
-                self.set_option(name, beside(self._source, self.get_option(name)))
+                self.set_option(name, resolve_path(self._source, self.get_option(name)))
 
-    def _ask(self, params: dict[str, Any]) -> dict[str, Any]:
+    def _fetch(self, params: dict[str, Any]) -> dict[str, Any]:
         client, include = client_for(params), self.get_option("include")
         seen = {"at": time.time(), "vms": [], "nodes": []}
         try:
@@ -267,7 +279,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
             client.close()  # otherwise every forked worker would inherit the connection
         return seen
 
-    def _cached(self, params: dict[str, Any], *, refresh: bool) -> dict[str, Any]:
+    def _fetch_cached(self, params: dict[str, Any], *, refresh: bool) -> dict[str, Any]:
         fresh_seconds = self.get_option("cache_timeout")
         if fresh_seconds:
             # The cache plugin must keep an entry for as long as it may be used as a stale fallback.
@@ -279,13 +291,13 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         if kept and (not fresh_seconds or 0 <= age <= fresh_seconds):
             return kept
         try:
-            self._cache[key] = seen = self._ask(params)
+            self._cache[key] = seen = self._fetch(params)
         except ApiError as error:
-            if not kept or error.code not in AWAY:
+            if not kept or error.code not in UNREACHABLE_CODES:
                 raise
             self.display.warning(
                 f"blixard: using the cached inventory, {timedelta(seconds=round(age))} old, "
-                f"because the cluster does not answer: {error}"
+                f"because the cluster is unreachable: {error}"
             )
             return kept
         return seen
@@ -300,23 +312,23 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         name = node["name"]
         earlier = self.inventory.hosts.get(name)
         if earlier and "blixard" in earlier.vars:  # a VM from an earlier source, whose address the node would inherit
-            self._leave_out(earlier.vars["blixard"], "a node has the same name")
+            self._warn_omitted(earlier.vars["blixard"], "a node has the same name")
             self.inventory.remove_host(earlier)
         self.inventory.add_host(name, self.inventory.add_group(NODES_GROUP))
         variables = {"blixard_node": node}
         host = node["member"]["address"].rpartition(":")[0].strip("[]") if node["member"] else ""
         if host and "ansible_host" not in self.inventory.get_host(name).vars:
             variables["ansible_host"] = host
-        self._describe(name, variables, "node_")
+        self._set_host_variables(name, variables, "node_")
 
-    def _filtered(self, vms: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    def _apply_filters(self, vms: list[dict[str, Any]]) -> list[dict[str, Any]]:
         """Return the VMs that meet all conditions of the `filters` option."""
         for condition in self.get_option("filters"):
             results = [(vm, self._evaluate("filters", condition, vm)) for vm in vms]
             if any(not isinstance(result, (bool, type(None))) for vm, result in results):
                 raise AnsibleParserError(f"blixard: filters: the result of {condition} is not true or false")
             if undefined := [vm["spec"]["name"] for vm, result in results if result is None]:
-                problem = f"blixard: filters: {condition} is undefined for {counted(len(undefined), 'VM')}"
+                problem = f"blixard: filters: {condition} is undefined for {format_count(len(undefined), 'VM')}"
                 problem += f", such as {undefined[0]}"
                 if self.get_option("strict"):
                     raise AnsibleParserError(problem)
@@ -338,7 +350,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         if not expressions:
             return vm["spec"]["name"]
         results = (self._evaluate("hostnames", expression, vm) for expression in expressions)
-        return next((plain(str(result)) for result in results if result not in (None, "")), "")
+        return next((untagged(str(result)) for result in results if result not in (None, "")), "")
 
     def _add_vms(self, vms: list[dict[str, Any]], group: str | None) -> None:
         """Add each VM whose host name does not collide with another name in Ansible.
@@ -352,15 +364,15 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
         earlier, added = set(self.inventory.hosts), {}
         for name, vm in named:
             if problem := self._name_problem(name, reserved):
-                self._leave_out(vm, problem)
+                self._warn_omitted(vm, problem)
             elif owners[name] is not vm:
-                self._leave_out(vm, f"VM {owners[name]['spec']['name']} has the same host name")
+                self._warn_omitted(vm, f"VM {owners[name]['spec']['name']} has the same host name")
             else:
                 self._add_vm(name, vm, group)
                 added[name] = vm
         # A keyed group can appear after the host that has its name.
         for name in sorted(added.keys() & self.inventory.groups.keys() - earlier):
-            self._leave_out(added[name], f"a group has the name {name}")
+            self._warn_omitted(added[name], f"a group has the name {name}")
             self.inventory.remove_host(self.inventory.hosts[name])
 
     def _name_problem(self, name: str, reserved: set[str]) -> str:
@@ -375,7 +387,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
             return "a node has the same name"
         return ""
 
-    def _leave_out(self, vm: dict[str, Any], reason: str) -> None:
+    def _warn_omitted(self, vm: dict[str, Any], reason: str) -> None:
         self.display.warning(
             f"blixard: VM {vm['spec']['name']} is left out: {reason}. Rename the VM, or set the option hostnames"
         )
@@ -392,11 +404,11 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
             variables["ansible_connection"] = "blixard.core.guest"
             # Pass on only options from the inventory file, not from the environment: AWX gives each job its own CA
             # file.
-            for option in self._written.keys() & {"endpoint", "ca_file"}:
+            for option in self._file_options.keys() & {"endpoint", "ca_file"}:
                 variables[f"ansible_blixard_{option}"] = self.get_option(option)
-        self._describe(name, variables, "")
+        self._set_host_variables(name, variables, "")
 
-    def _describe(self, name: str, variables: dict[str, Any], prefix: str) -> None:
+    def _set_host_variables(self, name: str, variables: dict[str, Any], prefix: str) -> None:
         """Set a host's variables, then apply the `compose`, `groups` and `keyed_groups` options with `prefix`."""
         variables = _no_templates(variables)
         for variable, value in variables.items():

@@ -61,12 +61,12 @@ networks:
       type: str
       sample: bridge
     nodes:
-      description: Nodes that have it.
+      description: Nodes that have the network.
       type: list
       elements: str
       sample: [node1, node2]
     missing_on:
-      description: Nodes that lack it.
+      description: Nodes that lack the network.
       type: list
       elements: str
       sample: [node3]
@@ -76,20 +76,20 @@ msg:
   returned: always
   sample: 2 networks
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import NETWORK_INFO
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._networks import info
 
 
 def main() -> None:
     module = AnsibleModule(supports_check_mode=True, **NETWORK_INFO)
-    finish(module, info)
+    run_and_exit(module, info)
 
 
 if __name__ == "__main__":

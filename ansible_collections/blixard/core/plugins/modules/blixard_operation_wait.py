@@ -12,7 +12,8 @@ short_description: Wait for an operation of a Blixard cluster to complete
 version_added: "0.9.0"
 description:
   - Waits for a migration, drain or other operation that a task started with C(wait=false).
-  - The task fails if the operation or one of its steps fails, if it is cancelled, or if it takes too long. After a timeout the operation
+  - The task fails if the operation or one of its steps fails, if it is cancelled, or if it takes too long.
+    After a timeout the operation
     continues.
 options:
   id:
@@ -26,7 +27,7 @@ options:
 attributes:
   check_mode:
     support: full
-    details: Returns at once for the empty ID of an operation that is only planned.
+    details: Returns immediately for a planned operation, whose ID is empty.
   diff_mode:
     support: N/A
     details: This module changes nothing.
@@ -50,7 +51,7 @@ EXAMPLES = r"""
     wait: false
   register: move
 
-- name: Wait for it
+- name: Wait for the migration
   blixard.core.blixard_operation_wait:
     id: "{{ move.operation.id }}"
   when: move.operation is not none
@@ -69,20 +70,20 @@ msg:
   returned: always
   sample: operation 0000000a completed in 12.3 s
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import OPERATION_WAIT
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._operation import wait
 
 
 def main() -> None:
     module = AnsibleModule(supports_check_mode=True, **OPERATION_WAIT)
-    finish(module, wait, module.check_mode)
+    run_and_exit(module, wait, module.check_mode)
 
 
 if __name__ == "__main__":

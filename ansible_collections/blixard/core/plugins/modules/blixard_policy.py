@@ -12,7 +12,7 @@ short_description: Manage an access policy of a Blixard cluster
 version_added: "0.9.0"
 description:
   - Stores or removes Cedar policies under a name. They apply as soon as the task returns.
-  - See C(docs/operations/access-control.md) in the repository for what they can say.
+  - See C(docs/operations/access-control.md) in the repository for how to write policies.
 options:
   name:
     description: Name of the policy.
@@ -52,7 +52,7 @@ EXAMPLES = r"""
       forbid (principal, action == Action::"VmService/ExecInVm", resource)
       when { resource.tenant == "acme" };
 
-- name: Allow it again
+- name: Remove the policy
   blixard.core.blixard_policy:
     name: no-exec
     state: absent
@@ -65,10 +65,10 @@ policy:
   returned: success
   contains:
     name:
-      description: Its name.
+      description: Name of the policy.
       type: str
     text:
-      description: Its text.
+      description: Cedar source of the policy.
       type: str
     built_in:
       description: Always V(false).
@@ -82,20 +82,20 @@ msg:
   returned: always
   sample: policy no-exec created
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import POLICY
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._policy import ensure
 
 
 def main() -> None:
     module = AnsibleModule(supports_check_mode=True, **POLICY)
-    finish(module, ensure, module.check_mode)
+    run_and_exit(module, ensure, module.check_mode)
 
 
 if __name__ == "__main__":

@@ -62,20 +62,20 @@ msg:
   returned: always
   sample: 2 volumes
 error:
-  description: The error, with the keys of RV(blixard.core.blixard_vm#module:error).
+  description: Details of the error, with the keys of RV(blixard.core.blixard_vm#module:error).
   type: dict
   returned: failure
 """
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.blixard.core.plugins.module_utils._argspec import VOLUME_INFO
-from ansible_collections.blixard.core.plugins.module_utils._module import finish
+from ansible_collections.blixard.core.plugins.module_utils._module import run_and_exit
 from ansible_collections.blixard.core.plugins.module_utils._volume import info
 
 
 def main() -> None:
     module = AnsibleModule(supports_check_mode=True, **VOLUME_INFO)
-    finish(module, info)
+    run_and_exit(module, info)
 
 
 if __name__ == "__main__":
