@@ -175,9 +175,11 @@ def summary(failures: Sequence[BlixardError]) -> BlixardError:
         return failures[0]
     waits = [error.retry_after for error in failures if error.retry_after is not None]
     codes = {error.code for error in failures}
+    reasons = {error.reason for error in failures}
     all_unreachable = all(isinstance(error, Unreachable) for error in failures)
     return (Unreachable if all_unreachable else BlixardError)(
         codes.pop() if len(codes) == 1 else Code.UNAVAILABLE,
         "no endpoint could serve the call: " + "; ".join(error.message for error in failures),
         retry_after=min(waits) if waits else None,
+        reason=reasons.pop() if len(reasons) == 1 else "",
     )

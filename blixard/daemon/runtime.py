@@ -29,7 +29,7 @@ from blixard.daemon.telemetry.gauges import (
 from blixard.daemon.vm.loops import VmWork
 from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.host.layout import Layout
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.cluster.member_loop import MemberPorts
@@ -237,7 +237,12 @@ class NodeRuntime:
 
     def _guest_ports(self) -> GuestPorts:
         if self.vm_loops is None:
-            raise BlixardError(Code.UNAVAILABLE, f"not ready: {self.node.reason}", retry_after=1.0)
+            raise BlixardError(
+                Code.UNAVAILABLE,
+                f"not ready: {self.node.reason}",
+                retry_after=1.0,
+                reason=Reason.NOT_READY,
+            )
         return self.vm_loops.guest_ports
 
     async def _update_metrics(self) -> None:

@@ -9,5 +9,7 @@ from blixard.model.record import Outcome
 def accepted(outcome: Outcome) -> Outcome:
     """Return the outcome of a successful command. :raises BlixardError: if it was rejected."""
     if outcome.code is not None:
-        raise BlixardError(outcome.code, outcome.message, field=outcome.field)
+        raise BlixardError(
+            outcome.code, outcome.message, field=outcome.field, reason=outcome.reason or ""
+        )
     return outcome

@@ -7,7 +7,7 @@ from enum import StrEnum
 
 from blixard.model.base import Value
 from blixard.model.cluster import Role
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.tenant import SHARED
 from blixard.security.principal import Principal
 
@@ -131,6 +131,7 @@ def check(principal: Principal, permission: Permission, resource: Resource = CLU
         raise BlixardError(
             Code.PERMISSION_DENIED,
             f"{principal.describe()} lacks the permission {permission.value}; it takes {takes}",
+            reason="" if kind else Reason.ROLE_REQUIRED,
         )
     if principal.tenants and not _within(principal, permission, resource):
         own = ", ".join(principal.tenants)

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from blixard.model import request_id as ids
 from blixard.model import validate
 from blixard.model.base import Value
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.older_form import older_form
 from blixard.model.record import VmRecord
 from blixard.model.requests import FetchVmImageRequest, JoinClusterRequest
@@ -177,7 +177,9 @@ class Pipeline:
             self._judging.admit(core, call)
         validate.caller(call.caller)
         if (reason := self._readiness()) and not self._answers(call):
-            raise BlixardError(Code.UNAVAILABLE, f"not ready: {reason}", retry_after=1.0)
+            raise BlixardError(
+                Code.UNAVAILABLE, f"not ready: {reason}", retry_after=1.0, reason=Reason.NOT_READY
+            )
         check(call.request)
         check_kept(call, core.state)
         if call.method.effect is not Effect.REPLICATED:

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator, Callable
 
 from blixard.model import requests as r
 from blixard.model.base import Value
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.security import identity, policy
 from blixard.security.principal import Principal
 from blixard.services.base.call import Call, Dispatcher
@@ -117,4 +117,9 @@ class Front:
         return await self._behind.metrics_text(principal)
 
     def _not_ready(self) -> BlixardError:
-        return BlixardError(Code.UNAVAILABLE, f"not ready: {self._reason()}", retry_after=1.0)
+        return BlixardError(
+            Code.UNAVAILABLE,
+            f"not ready: {self._reason()}",
+            retry_after=1.0,
+            reason=Reason.NOT_READY,
+        )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 
 
 class Unreachable(BlixardError):
@@ -29,7 +29,10 @@ def unreachable(address: str, error: BaseException) -> Unreachable:
 def unavailable(address: str, reason: str) -> Unreachable:
     """Return an UNAVAILABLE error that names the address and suggests what to check."""
     return Unreachable(
-        Code.UNAVAILABLE, f"cannot reach {address}: {reason}; is blixardd running there?"
+        Code.UNAVAILABLE,
+        f"cannot reach {address}: {reason}; is blixardd running there?",
+        # OpenSSL, gRPC and aioquic have only their text in common.
+        reason=Reason.BAD_CERTIFICATE if "certificate" in reason.lower() else "",
     )
 
 

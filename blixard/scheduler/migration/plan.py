@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from msgspec import UNSET
 
 from blixard.model import command as c
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord
 from blixard.model.record import VmRecord
 from blixard.model.taken import taken
@@ -17,7 +17,7 @@ from blixard.scheduler.migration.emulated import may_lose_writes
 from blixard.scheduler.migration.networks import Verdict, between, taken_at
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import replica_warnings
-from blixard.scheduler.placement.filters import Choice, Objection, choose, nowhere
+from blixard.scheduler.placement.filters import ROOM, Choice, Objection, choose, nowhere
 from blixard.scheduler.placement.platform import why_not_between, why_not_started
 from blixard.scheduler.vm.disks import check_at_hand
 from blixard.scheduler.vm.update import seen_power
@@ -29,6 +29,7 @@ from blixard.state.nodes.clock_skew import why_clock_wrong
 from blixard.state.placement.affinity import going_with
 from blixard.state.vm.clones import OFF
 from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.permits import busy_reason
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -137,7 +138,7 @@ def choose_target(
     """
 
     def judge(node: str) -> tuple[str, ...]:
-        return _accepted(objections(state, vm, node, way, going), force=force)
+        return _accepted(vm, objections(state, vm, node, way, going), force=force)
 
     return choose(state, vm, judge, barred=barred, going=going, every=every)
 
@@ -152,24 +153,33 @@ def _target(
             why = f"there is no node {move.target} (nodes: {known})"
             raise BlixardError(Code.NOT_FOUND, why, field="target_node_id")
         against = objections(state, vm, move.target, way, going)
-        return move.target, _accepted(against, force=move.force)
+        return move.target, _accepted(vm, against, force=move.force)
     chosen = choose_target(state, vm, way, force=move.force, barred=move.barred, going=going)
     if chosen.found is None:
         raise nowhere(state, vm, chosen.refusals, field="target_node_id", going=going)
     return chosen.node, chosen.found
 
 
-def _accepted(found: Iterable[Objection], *, force: bool) -> tuple[str, ...]:
+def _accepted(vm: VmRecord, found: Iterable[Objection], *, force: bool) -> tuple[str, ...]:
     """Return notes on overridden objections. :raises BlixardError: for any other objection."""
     overridden = []
     for objection in found:
         if objection.grave or not force:
             insist = "" if objection.grave else "; force overrides that"
             raise BlixardError(
-                Code.FAILED_PRECONDITION, f"{objection.reason}{insist}", field=objection.field
+                Code.FAILED_PRECONDITION,
+                f"{objection.reason}{insist}",
+                field=objection.field,
+                reason=busy_reason(vm) or _error_reason(objection),
             )
         overridden.append(f"overridden: {objection.reason}")
     return tuple(overridden)
+
+
+def _error_reason(objection: Objection) -> str:
+    if objection.field == ROOM:
+        return Reason.NODE_FULL
+    return "" if objection.grave else Reason.FORCE_REQUIRED
 
 
 def objections(

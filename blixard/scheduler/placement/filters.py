@@ -12,7 +12,7 @@ from typing import Generic, NamedTuple, TypeVar
 from msgspec.structs import replace
 
 from blixard.model.command import PLACEMENT_LEVEL
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.placement import NodeVerdict, PlacementSpec, Verdict
 from blixard.model.record import VmRecord
 from blixard.scheduler.placement.scores import described, ranked
@@ -149,7 +149,9 @@ def check_new(
     for reason, about, grave in objections(state, vm, node):
         if about == ROOM:
             if grave:
-                raise BlixardError(Code.RESOURCE_EXHAUSTED, reason, field=about)
+                raise BlixardError(
+                    Code.RESOURCE_EXHAUSTED, reason, field=about, reason=Reason.NODE_FULL
+                )
         elif grave or not clone:
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field=about)
         else:
@@ -196,6 +198,7 @@ def nowhere(
     if len({(error.message, error.field) for error in errors}) == 1:
         return errors[0]
     codes, fields = {error.code for error in errors}, {error.field for error in errors}
+    reasons = {error.reason for error in errors}
     shown = [
         f"{node}: {error.message if len(fields) == 1 else error}"
         for node, error in list(refusals.items())[:REFUSALS_SHOWN]
@@ -207,4 +210,5 @@ def nowhere(
         f"no {'other ' if vm.node else ''}node can take VM {vm.name}"
         + (f": {'; '.join(shown)}" if shown else ""),
         field=fields.pop() if len(fields) == 1 else field,
+        reason=reasons.pop() if len(reasons) == 1 else "",
     )

@@ -9,7 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.command import INTEGRITY_LEVEL
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.record import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power
@@ -95,7 +95,13 @@ def plan_recovery(
         return Planned(body, replace(told(new), notes=notes, off_since=off_since))
     older = ", ".join(replica.node for replica in copies[len(refusals) :])
     why = "; ".join(refusals) + (f". Other copies, taken by name, are on {older}" if older else "")
-    raise BlixardError(Code.FAILED_PRECONDITION, why, field="node")
+    forceable = any(not any(o.grave for o in against) for _, _, against in candidates)
+    raise BlixardError(
+        Code.FAILED_PRECONDITION,
+        why,
+        field="node",
+        reason=Reason.FORCE_REQUIRED if forceable else "",
+    )
 
 
 def told(vm: VmRecord) -> VmRecovery:

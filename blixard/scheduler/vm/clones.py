@@ -18,7 +18,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import why_not_yet
 from blixard.state.liveness import why_unknown
 from blixard.state.vm.clones import OFF, why_not_as, why_not_copied
-from blixard.state.vm.permits import why_busy
+from blixard.state.vm.permits import busy_reason, why_busy
 from blixard.state.vm.snapshots import find
 
 
@@ -79,7 +79,12 @@ def _cloning(
 ) -> Cloning | UnsetType:
     """Return how to copy the disks; UNSET if the single-file copy of older versions suffices."""
     if source.moving is not UNSET:
-        raise BlixardError(Code.FAILED_PRECONDITION, why_busy(state, source), field="clone_of")
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            why_busy(state, source),
+            field="clone_of",
+            reason=busy_reason(source),
+        )
     not_plain = why_not_copied(source)
     if not not_plain and not wish.from_snapshot:
         return UNSET

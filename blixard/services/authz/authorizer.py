@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.model.cluster import Role
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.schema.methods import BY_KEY
 from blixard.security import policy
 from blixard.security.cedar import PolicySet
@@ -197,7 +197,7 @@ class Judge:
                 ", as is mending it. No policy binds who comes by a node's Unix socket: "
                 f"there, sudo blixard policy delete {why}"
             )
-        return BlixardError(Code.PERMISSION_DENIED, message)
+        return BlixardError(Code.PERMISSION_DENIED, message, reason=Reason.POLICY_FORBIDS)
 
     def _locked_out(self, state: ClusterState, principal: Principal) -> bool:
         return bool(self.why_not(state, principal, "PolicyService/DeletePolicy", policy.CLUSTER))

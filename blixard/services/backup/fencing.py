@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from blixard.model import requests as r
 from blixard.model.command import INTEGRITY_LEVEL
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.record import VmRecord
 from blixard.services.base.context import Request
 from blixard.services.base.node_context import Core
@@ -84,6 +84,7 @@ def fencing_required(unreachable: str, vm_name: str) -> BlixardError:
         f"{unreachable}, and VM {vm_name} may still run there: make sure that the host is off, "
         "and say so with host_is_off",
         field="host_is_off",
+        reason=Reason.FENCING_REQUIRED,
     )
 
 

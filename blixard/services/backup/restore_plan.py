@@ -182,7 +182,12 @@ class Return:
             )
             return current
         if reason := rules.why_not_replaced(state, current):
-            raise BlixardError(Code.FAILED_PRECONDITION, reason, field="replace")
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                reason,
+                field="replace",
+                reason=rules.replace_reason(current),
+            )
         if current.node != self._ctx.core.node:
             message = f"VM {current.name} is on {current.node} now: ask again"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=0.1)

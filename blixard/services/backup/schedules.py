@@ -13,7 +13,7 @@ from blixard.backups.catalog import backups_of, delete_backups
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
 from blixard.model.command import INTEGRITY_LEVEL
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.record import VmRecord
 from blixard.model.schedule import (
     SCHEDULES_LEVEL,
@@ -165,7 +165,12 @@ def _check_may_delete(ctx: Request, vm: VmRecord, backups: Sequence[VmBackup]) -
 
 def _named(state: ClusterState, name: str) -> ScheduleRecord:
     if (found := state.schedules.get(name)) is None:
-        raise BlixardError(Code.NOT_FOUND, f"there is no schedule {name}", field="name")
+        raise BlixardError(
+            Code.NOT_FOUND,
+            f"there is no schedule {name}",
+            field="name",
+            reason=Reason.SCHEDULE_NOT_FOUND,
+        )
     return found
 
 
@@ -174,7 +179,9 @@ def _tenant(ctx: Request, request: r.SetBackupScheduleRequest, old: ScheduleReco
     name, asked, principal = request.spec.name, request.tenant, ctx.call.principal
     if old is None and name in ctx.core.machine.state.schedules:
         why = f"the name {name} is taken: names are the whole cluster's, choose another"
-        raise BlixardError(Code.ALREADY_EXISTS, why, field="spec.name")
+        raise BlixardError(
+            Code.ALREADY_EXISTS, why, field="spec.name", reason=Reason.NAME_UNAVAILABLE
+        )
     if old is None:
         return new_owner(principal, asked) if principal.tenants else asked
     if asked not in {"", old.tenant}:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 from typing import Protocol
 
@@ -12,7 +11,7 @@ from msgspec.structs import replace
 
 from blixard.consensus.ports import OutcomeUnknown
 from blixard.model import command as c
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.record import Outcome
 from blixard.model.tenant import stored
 from blixard.model.vm import VmSpec
@@ -37,13 +36,6 @@ CONFLICTS_MAX = 16
 
 UNKNOWN_MAX = 5
 """Maximum number of times a command is proposed while its outcome is unknown."""
-
-
-_TAKEN = re.compile(r"(?:VM|volume) (\S+) (?:exists|is being deleted)\b")
-"""Matches the error of `apply` for a name in use.
-
-`apply` sees all tenants, and its messages are part of the state, so they are reworded here.
-"""
 
 
 class Decision(Struct, frozen=True, kw_only=True):
@@ -163,12 +155,13 @@ class Request(Struct, frozen=True, kw_only=True):
         If another tenant uses a name, the error says only that the name is taken. Mentioning a VM
         that the caller cannot find would be confusing.
         """
-        taken = _TAKEN.match(outcome.message) if outcome.code is Code.ALREADY_EXISTS else None
-        if taken and self.call.principal.tenants:
-            name, state = taken[1], self.core.state
+        if outcome.reason == Reason.NAME_IN_USE and self.call.principal.tenants:
+            name, state = outcome.key, self.core.state
             if state.vm(name) is None and name not in state.volumes:
                 why = f"the name {name} is taken: names are the whole cluster's, choose another"
-                raise BlixardError(Code.ALREADY_EXISTS, why, field=outcome.field)
+                raise BlixardError(
+                    Code.ALREADY_EXISTS, why, field=outcome.field, reason=Reason.NAME_UNAVAILABLE
+                )
         if self.call.principal.tenants and outcome.code is Code.RESOURCE_EXHAUSTED:
             outcome = replace(outcome, message=capacity.quiet(outcome.message))
         return accepted(outcome)

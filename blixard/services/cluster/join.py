@@ -8,7 +8,7 @@ from functools import partial
 from blixard.aiokit.blocking import in_thread
 from blixard.model import command as c
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.member import MEMBER_ID_MAX, MemberRecord, MemberRole
 from blixard.security import enrolment
 from blixard.security.certificate_request import read_request
@@ -145,7 +145,10 @@ async def leave_cluster(ctx: Request, request: r.LeaveClusterRequest) -> r.Leave
         check_before_leaving(state, core.node)
     if not request.data_lost and (contents := removal.described(state, core.node)):
         raise BlixardError(
-            Code.FAILED_PRECONDITION, f"{core.node} still has {contents}", field="data_lost"
+            Code.FAILED_PRECONDITION,
+            f"{core.node} still has {contents}",
+            field="data_lost",
+            reason=Reason.NODE_HAS_VMS if state.residents.get(core.node) else "",
         )
     await core.cluster_ports.moves.leave()
     return r.LeaveClusterReply()

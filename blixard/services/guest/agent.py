@@ -13,7 +13,7 @@ from pathlib import PurePosixPath
 from blixard.hypervisor.contract.agent import GuestCommand, GuestExit, GuestFile, GuestOutput
 from blixard.model import command as c
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.record import VmRecord
 from blixard.model.vm import VmState
 from blixard.services.base.context import Request
@@ -40,7 +40,7 @@ async def exec_in_vm(ctx: Request, request: r.ExecInVmRequest) -> AsyncIterator[
     )
     lost = f"whether {command.argv[0]!r} has ended is not known, and it may still run there"
     async with (
-        minding_moves(ctx.core, record, lost),
+        minding_moves(ctx.core, record, lost, Reason.EXEC_INTERRUPTED),
         aclosing(ctx.core.hypervisor().run_in_guest(record.uuid, command)) as outputs,
     ):
         async for output in outputs:

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 
 from msgspec import UNSET
 
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import MigrationWay, OperationRecord
 from blixard.model.record import VmRecord
 from blixard.services.base.node_context import Core
@@ -47,10 +47,13 @@ def was_live(core: Core, uuid: str) -> bool:
 
 
 @asynccontextmanager
-async def minding_moves(core: Core, vm: VmRecord, lost: str) -> AsyncIterator[None]:
+async def minding_moves(
+    core: Core, vm: VmRecord, lost: str, reason: Reason = Reason.VM_MIGRATED
+) -> AsyncIterator[None]:
     """Enclose a guest operation, and report a failure caused by live migration as such.
 
     :param lost: the part of the message that tells the caller the consequences and what to do.
+    :param reason: the reason of the error that is raised.
     """
     try:
         yield
@@ -65,7 +68,7 @@ async def minding_moves(core: Core, vm: VmRecord, lost: str) -> AsyncIterator[No
             raise
         # Not UNAVAILABLE, which would tell the client that a retry is safe.
         raise BlixardError(
-            Code.DEADLINE_EXCEEDED, f"VM {vm.name} moved to {node} meanwhile: {lost}"
+            Code.DEADLINE_EXCEEDED, f"VM {vm.name} moved to {node} meanwhile: {lost}", reason=reason
         ) from error
 
 

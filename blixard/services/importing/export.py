@@ -33,7 +33,7 @@ from blixard.services.base.context import Request
 from blixard.services.base.node_context import Core
 from blixard.services.images.progress import Finished, watched
 from blixard.state.vm.clones import OFF, why_not_cloned
-from blixard.state.vm.permits import why_busy
+from blixard.state.vm.permits import busy_reason, why_busy
 
 
 async def export_vm(ctx: Request, request: r.ExportVmRequest) -> AsyncIterator[r.VmArchivePart]:
@@ -45,7 +45,9 @@ async def export_vm(ctx: Request, request: r.ExportVmRequest) -> AsyncIterator[r
     core = ctx.core
     record = core.vm(request.name)
     if reason := why_busy(core.state, record) or why_not_cloned(record):
-        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="name")
+        raise BlixardError(
+            Code.FAILED_PRECONDITION, reason, field="name", reason=busy_reason(record)
+        )
     async with scratch(core) as file:
         items = watched(
             lambda progress: _put_together(core, record, file.fileno(), progress),

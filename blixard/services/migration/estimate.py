@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.migration import UNRESPONSIVE
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import MigrationWay, OperationRecord, Progress
 from blixard.model.record import VmRecord
 from blixard.scheduler.migration import estimate as move_time
@@ -40,6 +40,7 @@ async def look(core: Core, planned: OperationRecord) -> r.MeasureVmReply | None:
             Code.FAILED_PRECONDITION,
             f"VM {vm.name} can move offline alone, not while it runs: {found.why_not_live}",
             field="offline",
+            reason=Reason.OFFLINE_ONLY,
         )
     return found
 

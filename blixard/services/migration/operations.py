@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from blixard.model import command as c
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import Operation, OperationRecord, Progress
 from blixard.model.record import VmRecord
 from blixard.scheduler.migration.plan import Move, plan_move
@@ -200,7 +200,12 @@ def _reply(state: ClusterState, name: str) -> r.OperationReply:
 def _known(state: ClusterState, name: str) -> OperationRecord:
     found = state.operations.get(name)
     if found is None:
-        raise BlixardError(Code.NOT_FOUND, f"there is no operation {name}", field="id")
+        raise BlixardError(
+            Code.NOT_FOUND,
+            f"there is no operation {name}",
+            field="id",
+            reason=Reason.OPERATION_NOT_FOUND,
+        )
     return found
 
 
