@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Sourced by every script here, from the repository's root.
-shopt -s inherit_errexit # a failure inside $(...) ends that too
+shopt -s inherit_errexit # a failing command also aborts a $(...) substitution
 # shellcheck source=scripts/lib/ui.sh
 . scripts/lib/ui.sh
 # shellcheck source=scripts/lib/ledger.sh

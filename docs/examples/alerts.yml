@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. They take the job to be called blixard.
+# Prometheus alerting rules. They assume that the scrape job is named blixard.
 groups:
   - name: blixard
     rules:
@@ -7,36 +7,36 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is unreachable"
       - alert: BlixardNoLeader
         expr: blixard_consensus_has_leader == 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} knows of no leader, and takes no changes"
+          summary: "{{ $labels.instance }} has no leader and cannot accept changes"
       - alert: BlixardStoreNearlyFull
         expr: blixard_store_free_bytes <= 0.1 * (blixard_store_free_bytes + blixard_store_used_bytes)
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has room for {{ $value | humanize1024 }}B more of images"
+          summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of free space for images"
       - alert: BlixardImageDamaged
         expr: blixard_images_damaged > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has a damaged image that is not being mended"
+          summary: "{{ $labels.instance }} has a damaged image that is not being repaired"
       - alert: BlixardCertificateEnds
         expr: blixard_certificate_end_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} ends within 14 days"
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 14 days"
       - alert: BlixardClockOff
         expr: max by (job, member) (abs(blixard_clock_offset_seconds)) > 2
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The clock of {{ $labels.member }} is {{ $value }} s off"
+          summary: "The clock of {{ $labels.member }} is off by {{ $value }} s"
       - alert: BlixardVmFailed
         expr: blixard_node_vms{state="failed"} > 0
         for: 5m
@@ -48,7 +48,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "VMs whose copies on other nodes are too old or missing: {{ $value }}"
+          summary: "VMs whose replicas are too old or missing: {{ $value }}"
       - alert: BlixardSplitBrain
         expr: max by (job) (blixard_cluster_split_brains) > 0
         labels: {severity: critical}
@@ -82,25 +82,25 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "Schedule {{ $labels.schedule }} names a VM that is not there: renamed, perhaps"
-      # A counter appears with its first event, in which increase() alone sees none.
+          summary: "Schedule {{ $labels.schedule }} names a VM that does not exist; it may have been renamed"
+      # A counter series is created by its first event, which increase() misses. The second clause catches it.
       - alert: BlixardMoveFailed
         expr: >
           increase(blixard_migrations_total{result="failed"}[15m]) > 0
           or (blixard_migrations_total{result="failed"} unless blixard_migrations_total offset 15m)
         labels: {severity: warning}
         annotations:
-          summary: "A VM could not be moved from {{ $labels.instance }}"
+          summary: "A VM could not be migrated from {{ $labels.instance }}"
       - alert: BlixardMigrationOverdue
         expr: max(blixard_migrations_overdue) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "A migration waits for a node: blixard operation list --running names the remedy"
+          summary: "A migration is waiting for a node: blixard operation list --running shows the remedy"
       - alert: BlixardDefect
         expr: >
           increase(blixard_requests_total{code="internal"}[15m]) > 0
           or (blixard_requests_total{code="internal"} unless blixard_requests_total offset 15m)
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.method }} failed inside the daemon on {{ $labels.instance }}"
+          summary: "{{ $labels.method }} failed with an internal error on {{ $labels.instance }}"

@@ -1,5 +1,5 @@
 ---
-# Bare hosts of Debian 12 and 13 become a cluster by playbooks/bootstrap.yml, which grows by one.
+# playbooks/bootstrap.yml forms a cluster from bare Debian 12 and 13 hosts, then adds a fourth host.
 #   PATH=$PWD/.venv/bin:$PATH molecule test -s bootstrap
 prerun: false
 ansible:

@@ -1,5 +1,5 @@
 ---
-- name: Use the cluster from here
+- name: Use the cluster from the controller
   hosts: blixard[0]
   gather_facts: false
   vars:

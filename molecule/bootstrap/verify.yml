@@ -1,16 +1,16 @@
 ---
-# What the hosts' own tools say; Blixard is not asked.
+# Verifies with the hosts' own tools, without querying Blixard.
 - name: Look at the hosts
   hosts: blixard
   gather_facts: false
   tasks:
-    - name: See that systemd runs the daemon, and will after a boot
+    - name: Check that the daemon is running and enabled
       ansible.builtin.command:
         argv: [systemctl, "{{ item }}", blixardd.service]
       loop: [is-active, is-enabled]
       changed_when: false
 
-    - name: See that it listens at its ports
+    - name: Check that the daemon listens on its ports
       ansible.builtin.command:
         argv: [ss, --tcp, --listening, --numeric, --no-header, "sport = :{{ item }}"]
       loop: [7001, 7002, 8001]
@@ -23,7 +23,7 @@
         argv: [virsh, --connect, qemu:///system, domcapabilities]
       changed_when: false
 
-    - name: See that every other host's certificate is of this host's CA
+    - name: Check that this host's CA signed the certificate of every other host
       ansible.builtin.command:
         argv:
           - openssl
@@ -35,7 +35,7 @@
           - -CAfile
           - /var/lib/blixard/ca.pem
           - -verify_return_error
-        stdin: Q # ends it
+        stdin: Q # closes the connection
       loop: "{{ groups.blixard }}"
       changed_when: false
 
@@ -53,17 +53,17 @@
       changed_when: false
       failed_when: tokens.rc not in [1, 2] # 2: a file vanished meanwhile
 
-- name: Look for the guest
+- name: Verify the guest
   hosts: blixard
   gather_facts: false
   tasks:
-    - name: List the guests that run
+    - name: List the running guests
       ansible.builtin.command:
         argv: [virsh, --connect, qemu:///system, list, --name]
       register: guests
       changed_when: false
 
-    - name: See that one host runs the one guest
+    - name: Check that exactly one host runs the guest
       ansible.builtin.assert:
         that: groups.blixard | map('extract', hostvars, ['guests', 'stdout_lines']) | flatten | select | length == 1
         quiet: true

@@ -1,5 +1,6 @@
 ---
-# blixard_consensus: etcd on Debian 12 and 13: a fourth host, a removal, a rolling run, a restored backup.
+# Tests blixard_consensus: etcd on Debian 12 and 13: adding and removing a host, a rolling reboot, and a
+# restore.
 #   PATH=$PWD/.venv/bin:$PATH molecule test -s etcd
 prerun: false
 ansible:

@@ -1,9 +1,9 @@
 ---
-- name: Close all ports but that of ssh
+- name: Close all ports except SSH
   hosts: blixard
   gather_facts: false
   tasks:
-    - name: Write the rules
+    - name: Write the firewall rules
       ansible.builtin.copy:
         content: |
           flush ruleset
@@ -18,16 +18,16 @@
         dest: /etc/nftables.conf
         mode: "0755"
 
-    - name: Put them in force
+    - name: Apply the firewall rules
       ansible.builtin.systemd_service:
         name: nftables.service
         state: started
         enabled: true
 
-- name: Have lists of packages, which a run with --check does not fetch
+- name: Prepare the package lists, which a run with --check does not fetch
   hosts: blixard
   gather_facts: false
   tasks:
-    - name: Fetch them
+    - name: Update the package lists
       ansible.builtin.apt:
         update_cache: true

@@ -1,15 +1,15 @@
 ---
-- name: Have two members' hosts need a reboot
+- name: Mark the hosts of two etcd members as needing a reboot
   hosts: node1,node2
   gather_facts: false
   tasks:
     - name: Ask for it
       ansible.builtin.import_tasks: ../shared/tasks/ask_for_reboot.yml
 
-- name: Take the hosts in turn
+- name: Run the rolling reboot
   ansible.builtin.import_playbook: blixard.core.rolling_migration
 
-- name: Look at them
+- name: Verify the rebooted hosts
   hosts: node1,node2
   gather_facts: false
   tasks:

@@ -4,7 +4,7 @@
   vars:
     blixard_remove: node3
 
-- name: Look at what is left
+- name: Verify the remaining cluster
   hosts: blixard
   gather_facts: false
   tasks:
@@ -19,7 +19,7 @@
       register: files
       failed_when: files.stat.exists == (inventory_hostname == 'node3')
 
-- name: Have a fourth host take its place, and the removed one come back as a client alone
+- name: Add a fourth host as the new member, and rejoin the removed host as a client only
   ansible.builtin.import_playbook: ../shared/grow.yml
   vars:
     blixard_etcd_hosts: [node4]

@@ -3,20 +3,20 @@
   hosts: node2
   gather_facts: false
   tasks:
-    - name: Make a volume
+    - name: Create a volume
       blixard.core.blixard_volume:
         name: earlier
         size: 16MiB
 
-    - name: Do what the timer does, once more than backups are kept
+    - name: Run the backup job once more than the number of retained backups
       ansible.builtin.command:
         argv: [systemctl, start, blixard-etcd-backup.service]
       loop: [1, 2, 3]
       loop_control:
-        pause: 1 # they are named by the second
+        pause: 1 # backup names have a resolution of one second
       changed_when: true
 
-    - name: See that two are kept
+    - name: Check that two backups are retained
       ansible.builtin.command:
         argv: [find, /var/backups/blixard-etcd, -type, f, -perm, "600"]
       register: backups
@@ -28,7 +28,7 @@
         argv: "{{ etcdctl + as_client + ['put', '/later', 'yes'] }}"
       changed_when: true
 
-    - name: Make a token that no backup has
+    - name: Create a token that no backup has
       blixard.core.blixard_token:
         name: later
         role: viewer
@@ -49,7 +49,7 @@
       vars:
         members: [node1, node2, node4]
 
-    - name: See that none has the later key
+    - name: Check that no member has the later key
       ansible.builtin.command:
         argv: "{{ etcdctl + as_client + ['get', '/later'] }}"
       register: later
@@ -69,7 +69,7 @@
       changed_when: false
       failed_when: known.rc != 0 or (item.name | to_json in known.stdout) != item.known
 
-    - name: See that each takes changes again
+    - name: Check that each daemon accepts changes again
       blixard.core.blixard_volume:
         name: after-{{ inventory_hostname }}
         size: 16MiB

@@ -3,7 +3,7 @@
   hosts: node1,node2,node3
   gather_facts: false
   tasks:
-    - name: See who its members are
+    - name: Check the etcd membership
       ansible.builtin.import_tasks: tasks/members.yml
       vars:
         members: [node1, node2, node3]
@@ -22,7 +22,7 @@
       register: own
       failed_when: own.stat.exists
 
-    - name: See that a client's certificate opens the clients' port alone, and nothing opens one without
+    - name: Check that a client certificate is valid only on the client port, and that every port requires one
       ansible.builtin.command:
         argv: "{{ ['curl', '--http1.1', '--fail', '--cacert', files ~ 'ca.pem', item.url ~ '/version'] + shown }}"
       vars:
@@ -42,7 +42,7 @@
       changed_when: false
       failed_when: (asked.rc == 0) != item.opens
 
-    - name: See that it compacts its history
+    - name: Check that etcd compacts its history
       ansible.builtin.command:
         argv: [journalctl, --quiet, --unit, etcd.service, --grep, 'auto-compaction-retention":"1h0m0s']
       changed_when: false
@@ -58,7 +58,7 @@
       ansible.builtin.command:
         argv: "{{ item }}"
       loop:
-        - [journalctl, --quiet, --grep, "PRIVATE[ ]KEY|{{ token }}"] # so that it does not find this task
+        - [journalctl, --quiet, --grep, "PRIVATE[ ]KEY|{{ token }}"] # the brackets keep the pattern from matching this task
         - [grep, -rahsoE, "{{ token }}", /etc, /root, /run/systemd/system]
       loop_control:
         label: "{{ item[0] }}"

@@ -1,5 +1,5 @@
 ---
-- name: Bring an image to all hosts
+- name: Distribute an image to all hosts
   ansible.builtin.import_playbook: ../../playbooks/image_rollout.yml
   vars:
     image_name: tiny

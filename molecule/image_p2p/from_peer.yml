@@ -1,9 +1,9 @@
 ---
-- name: Look what node3 got from node2
+- name: Verify the image that node3 fetched from node2
   hosts: node3
   gather_facts: false
   tasks:
-    - name: See that it has the second version
+    - name: Check that node3 has the second version
       ansible.builtin.import_tasks: tasks/copies.yml
       vars:
         original: "{{ scratch }}/second.qcow2"
@@ -12,7 +12,7 @@
     - name: Look at the guests
       ansible.builtin.import_tasks: ../shared/tasks/look.yml
 
-    - name: See that one has booted from it
+    - name: Check that a guest has booted from the second version
       ansible.builtin.assert:
         that: guests | list == ['web3']
         quiet: true

@@ -1,5 +1,5 @@
 ---
-# An image reaches all hosts, and a host gets one from its peer while the origin is off.
+# An image is distributed to all hosts, and a host fetches an image from a peer while the origin is powered off.
 #   PATH=$PWD/.venv/bin:$PATH molecule test -s image_p2p
 prerun: false
 ansible:

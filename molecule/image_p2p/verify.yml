@@ -1,5 +1,5 @@
 ---
-- name: Look at the copies
+- name: Verify the image replicas
   hosts: blixard
   gather_facts: false
   tasks:
@@ -9,7 +9,7 @@
         original: "{{ guest_image }}"
         holders: [node1, node2, node3]
 
-    - name: See that qemu-img finds it whole
+    - name: Check that qemu-img finds no errors in the image
       ansible.builtin.command:
         argv: [qemu-img, check, "{{ stored.stdout.split()[1] }}"]
       changed_when: false

@@ -1,9 +1,9 @@
 ---
-- name: Give a second version to node1, and from there to node2
+- name: Upload a second version to node1 and replicate it to node2
   hosts: localhost
   gather_facts: false
   tasks:
-    - name: Make it of the first one
+    - name: Derive the second version from the first
       ansible.builtin.command:
         argv: "{{ item }}"
       loop:
@@ -13,7 +13,7 @@
         label: "{{ item[0] }}"
       changed_when: true
 
-    - name: Upload it
+    - name: Upload the second version
       blixard.core.blixard_image:
         endpoint: ssh://node1
         name: tiny
@@ -21,26 +21,26 @@
         path: "{{ scratch }}/second.qcow2"
         prefetched: [node2]
 
-- name: Look at its copies
+- name: Verify the replicas of the second version
   hosts: blixard
   gather_facts: false
   tasks:
-    - name: See that node3 lacks it
+    - name: Check that node3 does not have the second version
       ansible.builtin.import_tasks: tasks/copies.yml
       vars:
         original: "{{ scratch }}/second.qcow2"
         holders: [node1, node2]
 
-- name: Need it on node3 while node1 is off
+- name: Use the second version on node3 while node1 is powered off
   hosts: localhost
   gather_facts: false
   tasks:
-    - name: Switch node1 off
+    - name: Power off node1
       ansible.builtin.command:
         argv: ["{{ lab }}", kill, node1]
       changed_when: true
 
-    - name: Start a VM of it on node3
+    - name: Start a VM from the second version on node3
       blixard.core.blixard_vm:
         endpoint: ssh://node3
         name: web3

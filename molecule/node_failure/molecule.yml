@@ -1,5 +1,5 @@
 ---
-# The leader's host loses power, the cluster goes on, and the host comes back.
+# The leader's host loses power, the cluster stays available, and the host rejoins.
 #   PATH=$PWD/.venv/bin:$PATH molecule test -s node_failure
 prerun: false
 ansible:

@@ -1,23 +1,23 @@
 ---
-- name: Have node1 lead
+- name: Make node1 the leader
   hosts: node1
   gather_facts: false
   tasks:
-    - name: Hand the lead to it
+    - name: Transfer leadership to node1
       ansible.builtin.command:
         argv: [blixard, cluster, transfer, node1]
       changed_when: true
 
-- name: Lose it, and go on
+- name: Lose the leader and keep using the cluster
   hosts: localhost
   gather_facts: false
   tasks:
-    - name: Cut the power of node1
+    - name: Power off node1
       ansible.builtin.command:
         argv: ["{{ lab }}", kill, node1]
       changed_when: true
 
-    # The first endpoint is the dead host, which also had the image first.
+    # The first endpoint is the failed host, which is also the origin of the image.
     - name: Start another VM
       blixard.core.blixard_vm:
         name: web3
@@ -29,7 +29,7 @@
         user_data: "{{ heartbeat }}"
         timeout: 120
 
-    - name: Wait until the cluster has given up on node1's guest
+    - name: Wait until the cluster no longer reports the guest of node1 as running
       blixard.core.blixard_vm_info:
         endpoint: ssh://node2
         name: web1

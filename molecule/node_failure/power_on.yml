@@ -3,12 +3,12 @@
   hosts: localhost
   gather_facts: false
   tasks:
-    - name: Switch it on
+    - name: Power on node1
       ansible.builtin.command:
         argv: ["{{ lab }}", start, node1]
       changed_when: true
 
-- name: Give no order
+- name: Verify that node1 recovers without intervention
   hosts: node1
   gather_facts: false
   tasks:

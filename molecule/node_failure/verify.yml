@@ -6,7 +6,7 @@
     - name: Look at the guests
       ansible.builtin.import_tasks: ../shared/tasks/look.yml
 
-    - name: See that web1 has booted anew on its host, and the others ran on
+    - name: Check that web1 has rebooted on its host and the other guests kept running
       ansible.builtin.assert:
         that:
           - guests | sort == ['web1', 'web2', 'web3']

@@ -1,12 +1,12 @@
 ---
-- name: Look at the hosts that are left
+- name: Verify the remaining hosts
   hosts: node2,node3
   gather_facts: false
   tasks:
     - name: Look at the guests
       ansible.builtin.import_tasks: ../shared/tasks/look.yml
 
-    - name: See that web2 ran on, web3 has booted, and nobody has started web1
+    - name: Check that web2 kept running, web3 has booted, and no host has started web1
       ansible.builtin.assert:
         that:
           - guests | sort == ['web2', 'web3']

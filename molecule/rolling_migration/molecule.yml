@@ -1,5 +1,5 @@
 ---
-# All hosts reboot by playbooks/rolling_migration.yml while their guests run on.
+# playbooks/rolling_migration.yml reboots all hosts while their guests keep running.
 #   PATH=$PWD/.venv/bin:$PATH molecule test -s rolling_migration
 prerun: false
 ansible:

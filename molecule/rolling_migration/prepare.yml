@@ -1,14 +1,14 @@
 ---
-- name: Make a cluster
+- name: Form a cluster
   ansible.builtin.import_playbook: ../shared/prepare.yml
 
 - name: Run guests
   ansible.builtin.import_playbook: ../shared/guests.yml
 
-- name: Note them
+- name: Record the state of the guests
   ansible.builtin.import_playbook: ../shared/note.yml
 
-- name: Have all hosts need a reboot
+- name: Mark all hosts as needing a reboot
   hosts: blixard
   gather_facts: false
   tasks:

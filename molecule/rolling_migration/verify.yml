@@ -9,7 +9,7 @@
     - name: Look at the guests
       ansible.builtin.import_tasks: ../shared/tasks/look.yml
 
-    - name: See that each guest is back at home, and has not booted
+    - name: Check that each guest is back on its home node and has not rebooted
       ansible.builtin.assert:
         that:
           - guests[item].host == before[item].host

@@ -11,5 +11,5 @@
     - name: Read the inventory again
       ansible.builtin.meta: refresh_inventory
 
-- name: Have it join by the same playbook
+- name: Join the new host with the same playbook
   ansible.builtin.import_playbook: ../../playbooks/bootstrap.yml

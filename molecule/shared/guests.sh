@@ -1,5 +1,5 @@
 #!/bin/sh
-# The guests that run on this host, as YAML. It waits for each one's next heartbeat, so they are alive.
+# Prints this host's running guests as YAML. Waits for each guest's next heartbeat to prove that it is alive.
 set -eu
 export LIBVIRT_DEFAULT_URI=qemu:///system
 for name in $(virsh list --name --state-running); do

@@ -1,12 +1,12 @@
 ---
-- name: Note how the guests are now
+- name: Record the current state of the guests
   hosts: blixard
   gather_facts: false
   tasks:
-    - name: Look at them
+    - name: Inspect the guests
       ansible.builtin.import_tasks: tasks/look.yml
 
-    - name: Keep it for later
+    - name: Save the state for later comparison
       ansible.builtin.copy:
         content: "{{ guests | to_json }}"
         dest: "{{ scratch }}/guests.json"

@@ -1,5 +1,5 @@
 ---
-- name: Make one cluster of hosts that have blixardd
+- name: Form a cluster from hosts that already run blixardd
   hosts: blixard
   gather_subset: [min]
   roles:

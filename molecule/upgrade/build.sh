@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the wheels of an older commit and of this checkout, and what the older one depends on.
+# Builds the wheels of an older commit and of this checkout, and collects the older commit's dependencies.
 #   build.sh DIRECTORY COMMIT WHEELHOUSE    WHEELHOUSE is that of this checkout, for Debian 13
 set -eu
 out=$1 commit=$2 wheelhouse=$3
@@ -12,7 +12,7 @@ git archive "$commit" | tar -x -C "$out/source"
 pip wheel --no-deps --wheel-dir "$out/old" "$out/source"
 pip wheel --no-deps --wheel-dir "$out/new" .
 
-# It pins an aioquic that today's version has left behind.
+# The older commit pins a version of aioquic that is not in the current wheelhouse.
 tar -xf "$wheelhouse" -C "$out"
 pip download --no-deps --only-binary :all: --python-version 3.13 --dest "$out/wheels" \
     --constraint "$out/source/constraints/python3.13.txt" aioquic

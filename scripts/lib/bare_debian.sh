@@ -1,15 +1,15 @@
 # shellcheck shell=bash
-# A bare Debian: made once with debootstrap, with a fresh writable layer for each use.
-# Runs as root, in a mount namespace of its own.
+# A minimal Debian system, built once with debootstrap. Each run gets a fresh writable layer.
+# Runs as root, in a private mount namespace.
 
 CACHE=$(realpath -m "${CLEAN_CHECK_CACHE:-.cache/clean-check}")
 readonly CACHE
 readonly CHECKOUT=/srv/blixard # inside the bare system
 readonly GROUP=clean-check-$$  # the booted system's cgroup
-WORK=                          # this use's directory
-CHROOT=                        # the process of unshare, while it runs
+WORK=                          # this run's directory
+CHROOT=                        # the PID of unshare, while it runs
 
-# bare_debian RELEASE HOST: makes what HOST needs unless it is there, and prints its directory.
+# bare_debian RELEASE HOST: builds the system for the host kind HOST if it is missing, and prints its directory.
 bare_debian() {
     local base=$CACHE/$1
     mkdir -p "$CACHE"
@@ -35,14 +35,14 @@ copy_with() {
         chroot "$root" useradd --create-home --shell /bin/bash admin
         echo 'admin ALL=(ALL) NOPASSWD: ALL' >"$root/etc/sudoers.d/admin"
         chmod 440 "$root/etc/sudoers.d/admin"
-        # Debian's sudo makes it at the first use; it is no leftover of ours.
+        # Debian's sudo creates this file on first use. Create it now, so that it is not reported as a leftover.
         install -o 1000 -g 1000 -m 644 /dev/null "$root/home/admin/.sudo_as_admin_successful"
     fi
     empty_caches "$root"
 }
 
-# lay_root BASE: a writable system over BASE in $WORK/root. Overlayfs cannot lie on every
-# file system (another overlay, for one); then it is a copy.
+# lay_root BASE: mounts a writable overlay of BASE at $WORK/root. Falls back to a copy on file systems that
+# overlayfs does not support, such as another overlay.
 lay_root() {
     mkdir "$WORK/root" "$WORK/upper" "$WORK/overlay"
     mount -t overlay -o "lowerdir=$1,upperdir=$WORK/upper,workdir=$WORK/overlay" overlay "$WORK/root" 2>/dev/null ||
@@ -72,9 +72,9 @@ run_in_chroot() {
     return "$status"
 }
 
-# The end of unshare ends the chroot's first process, and with it all of them; TERM it holds back.
+# Killing unshare kills the chroot's PID 1 and thus all its processes. Use KILL, because unshare blocks TERM.
 stop_chroot() {
-    # With a number: in a trap, a bare return gives the status from before the trap.
+    # Return 0 explicitly: in a trap, a bare return gives the status from before the trap.
     if [ -z "$CHROOT" ]; then return 0; fi
     kill -KILL "$CHROOT" 2>/dev/null || true
     wait "$CHROOT" 2>/dev/null || true
@@ -92,7 +92,7 @@ run_booted() {
     return "$status"
 }
 
-# SIGRTMIN+4 is systemd's word for power off.
+# SIGRTMIN+4 tells systemd to power off.
 stop_booted() {
     local leader
     leader=$(leader_of "$GROUP")

@@ -1,14 +1,14 @@
 # shellcheck shell=bash
-# Systems booted with systemd-nspawn. Each has a cgroup of its own in every hierarchy and is known by
-# that group's name: what runs in it is the system, whoever started it.
+# Containers booted with systemd-nspawn. Each container has its own cgroup in every hierarchy and is identified
+# by the cgroup's name. Every process in that cgroup belongs to the container, regardless of its parent.
 #
 # Some of this runs in traps, where a bare return would give the status from before the trap.
 
-# shellcheck disable=SC2034 # for who sources this
+# shellcheck disable=SC2034 # used by the scripts that source this file
 readonly NSPAWN=(systemd-nspawn --quiet --boot --register=no --keep-unit --bind=/dev/net/tun --capability=all
     --resolv-conf=off --console=pipe)
 
-# hierarchies: where they are mounted; it is one with cgroup v2.
+# hierarchies: prints the mount point of each cgroup hierarchy. cgroup v2 has only one.
 hierarchies() {
     local path type
     while read -r _ path type _; do
@@ -16,8 +16,8 @@ hierarchies() {
     done </proc/self/mounts
 }
 
-# boot_system GROUP LOG COMMAND...: COMMAND ends in systemd-nspawn. From its return on, the system
-# lives as long as anything is in its group.
+# boot_system GROUP LOG COMMAND...: COMMAND must eventually run systemd-nspawn. After this function returns, the
+# container is running for as long as its cgroup contains a process.
 boot_system() {
     local group=$1 log=$2
     shift 2
@@ -28,7 +28,7 @@ boot_system() {
     while [ -z "$(group_processes "$group")" ] && kill -0 $! 2>/dev/null; do sleep 0.01; done
 }
 
-# Two booted systems that share a cgroup would share their unit tree.
+# Moves this shell into the cgroup. Two containers in one cgroup would share their systemd unit tree.
 join_group() {
     local hierarchy group file
     while read -r hierarchy; do
@@ -41,7 +41,7 @@ join_group() {
     done < <(hierarchies)
 }
 
-# group_processes GROUP: what runs in it and below. It is the same in every hierarchy.
+# group_processes GROUP: prints the PIDs in the cgroup and its descendants. All hierarchies give the same list.
 group_processes() {
     local hierarchy
     while read -r hierarchy; do
@@ -52,7 +52,7 @@ group_processes() {
     done < <(hierarchies)
 }
 
-# group_lives GROUP: looks twice, for one look can miss a process that just moves to a group below.
+# group_lives GROUP: checks twice, because one scan can miss a process that is moving to a child cgroup.
 group_lives() {
     [ -n "$(group_processes "$1")" ] || [ -n "$(group_processes "$1")" ]
 }
@@ -64,7 +64,7 @@ remove_group() {
     done < <(hierarchies)
 }
 
-# leader_of GROUP: the system's first process, which is number 1 in it; nothing when there is none.
+# leader_of GROUP: prints the host PID of the container's PID 1, or nothing if there is none.
 leader_of() {
     local processes
     processes=$(group_processes "$1" | sed 's,.*,/proc/&/status,')
@@ -81,12 +81,12 @@ enter_booted() {
     nsenter --target "$leader" --mount --uts --ipc --net --pid --cgroup --root --wd="/proc/$leader/root" "$@"
 }
 
-# wait_until_booted GROUP LOG: returns when the system has started its services, as well as it could.
+# wait_until_booted GROUP LOG: waits until systemd has finished starting, even if some units failed.
 wait_until_booted() {
     local state=none leader deadline=$((SECONDS + 300))
     while [ $SECONDS -lt $deadline ] && group_lives "$1"; do
         leader=$(leader_of "$1")
-        # It waits by itself as soon as systemd answers.
+        # Once systemd responds, --wait blocks until startup has finished.
         if [ -n "$leader" ]; then state=$(enter_booted "$leader" systemctl is-system-running --wait 2>/dev/null) || true; fi
         case $state in
         running | degraded) return 0 ;;
@@ -97,8 +97,8 @@ wait_until_booted() {
     fail "the system did not boot: $state" "less $2"
 }
 
-# open_cgroups LEADER: with cgroup v1, systemd-nspawn makes the hierarchies read-only; libvirt on
-# a real host can make its groups in them. These are the system's own groups, see join_group.
+# open_cgroups LEADER: with cgroup v1, systemd-nspawn mounts the hierarchies read-only, but libvirt creates
+# cgroups in them, as on a real host. Only the container's own cgroups become writable; see join_group.
 open_cgroups() {
     local type path options
     while read -r _ path type options _; do
@@ -108,25 +108,25 @@ open_cgroups() {
     done < <(enter_booted "$1" cat /proc/mounts)
 }
 
-# end_system GROUP: ends all of it at once, as a power loss does.
+# end_system GROUP: kills the container immediately, like a power loss.
 end_system() {
     local processes leader
     leader=$(leader_of "$1")
     if [ -n "$leader" ]; then kill -KILL "$leader" 2>/dev/null || true; fi
-    thaw_group "$1" # else its launcher could not end
-    # The launcher ends by itself and cleans up, unless it hangs.
+    thaw_group "$1" # a frozen launcher cannot exit
+    # The launcher normally cleans up and exits. Kill it if it hangs.
     for _ in $(seq 100); do
         processes=$(group_processes "$1")
         if [ -z "$processes" ]; then break; fi
         sleep 0.1
     done
-    # shellcheck disable=SC2086 # a list of numbers
+    # shellcheck disable=SC2086 # a list of PIDs
     if [ -n "$processes" ]; then kill -KILL $processes 2>/dev/null || true; fi
     remove_group "$1"
 }
 
-# freezer_of GROUP: the directory whose cgroup.freeze stops all of it. Only cgroup v2 has that; it is
-# mounted beside v1 as well.
+# freezer_of GROUP: prints the directory whose cgroup.freeze freezes the container. Only cgroup v2 has this
+# file; hosts with v1 also mount a v2 hierarchy.
 freezer_of() {
     local hierarchy
     while read -r hierarchy; do
@@ -143,11 +143,11 @@ frozen() {
     [ -n "$group" ] && [ "$(cat "$group/cgroup.freeze")" = 1 ]
 }
 
-# freeze_group GROUP: returns when nothing in it runs any more.
+# freeze_group GROUP: returns when all processes are frozen.
 freeze_group() {
     local group
     group=$(freezer_of "$1")
-    [ -n "$group" ] || fail "no cgroup v2 hierarchy is mounted, and only that can freeze" "mount | grep cgroup2"
+    [ -n "$group" ] || fail "freezing requires cgroup v2, which is not mounted" "mount | grep cgroup2"
     echo 1 >"$group/cgroup.freeze"
     until grep -qx 'frozen 1' "$group/cgroup.events"; do sleep 0.05; done
 }

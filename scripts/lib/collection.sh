@@ -1,9 +1,9 @@
 # shellcheck shell=bash
-# What the checks of the collection share.
+# Helpers shared by the collection checks.
 
-# copy_collection CHECKOUT DIRECTORY: makes a copy below DIRECTORY, and prints where it is.
-# ansible-test writes into the collection that it tests, and a run that is killed leaves that there.
-# In the checkout, checks and tests that run at the same time would take it for the collection's own.
+# copy_collection CHECKOUT DIRECTORY: copies the collection below DIRECTORY and prints the copy's path.
+# ansible-test writes into the collection under test, and a killed run leaves its files behind. In the checkout,
+# concurrent checks and tests would mistake those files for part of the collection.
 copy_collection() {
     local copy=$2/ansible_collections/blixard/core
     mkdir -p "$copy"

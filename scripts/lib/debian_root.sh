@@ -1,15 +1,16 @@
 # shellcheck shell=bash
-# A directory with a Debian system in it, made with debootstrap from this host's package sources.
+# Builds a Debian root file system with debootstrap from this host's package sources.
 
-# made_once DIRECTORY FUNCTION [ARGS...]: FUNCTION fills a new directory, named when complete.
+# made_once DIRECTORY FUNCTION [ARGS...]: unless DIRECTORY exists, FUNCTION fills a temporary directory, which
+# is renamed to DIRECTORY on success.
 made_once() {
     local directory=$1 function=$2 status=0
     shift 2
     if [ -d "$directory" ]; then return; fi
-    echo "making $directory"
+    echo "building $directory"
     rm -rf --one-file-system "$directory.part"
     ("$function" "$directory.part" "$@") >"$directory.log" 2>&1 &
-    # Waited for, because a function that is part of a condition goes on after an error.
+    # Run in the background and wait, because bash ignores `set -e` in a function that is part of a condition.
     wait $! || status=$?
     if [ "$status" -ne 0 ]; then
         tail -n 15 "$directory.log"
@@ -18,13 +19,14 @@ made_once() {
     mv "$directory.part" "$directory"
 }
 
-# host_release: its codename, such as bookworm.
+# host_release: prints this host's release codename, such as bookworm.
 host_release() {
     # shellcheck source=/dev/null
     (. /etc/os-release && echo "$VERSION_CODENAME")
 }
 
-# bootstrap ROOT HOSTNAME RELEASE: the smallest system of this host's release, or of that one of Debian's.
+# bootstrap ROOT HOSTNAME RELEASE: installs a minimal system. RELEASE is this host's release or a Debian
+# release.
 bootstrap() {
     local root=$1 release=$3 keyring=/usr/share/keyrings/debian-archive-keyring.gpg
     if [ "$release" = "$(host_release)" ]; then
@@ -38,13 +40,13 @@ bootstrap() {
     use_host_network "$root"
     echo "$2" >"$root/etc/hostname"
     echo "127.0.1.1 $2" >>"$root/etc/hosts"
-    # A closed network may have a certificate authority of its own.
+    # A private network may use its own certificate authority.
     if compgen -G '/usr/local/share/ca-certificates/*.crt' >/dev/null; then
         mkdir -p "$root/usr/local/share/ca-certificates"
         cp /usr/local/share/ca-certificates/*.crt "$root/usr/local/share/ca-certificates/"
         add_packages "$root" ca-certificates
     fi
-    # Whoever installs something there later finds nothing else to be brought up to date with it.
+    # Upgrade now, so that installing a package later does not also upgrade other packages.
     chroot "$root" apt-get -qq update
     chroot "$root" env DEBIAN_FRONTEND=noninteractive apt-get -qq -y -o Dpkg::Use-Pty=0 upgrade
     empty_caches "$root"
@@ -62,13 +64,13 @@ empty_caches() {
     rm -rf "$1"/var/lib/apt/lists/*
 }
 
-# source_files CODENAME: the apt source files of this host that name the release itself, and
-# not those of other archives, whose keys and packages are no part of a bare system.
+# source_files CODENAME: prints this host's apt source files that name the release. Third-party sources are
+# omitted, because their keys and packages do not belong in a minimal system.
 source_files() {
     grep -lEs "(^|[[:space:]])$1([[:space:]-]|\$)" /etc/apt/sources.list /etc/apt/sources.list.d/*
 }
 
-# archive CODENAME: the first archive in them.
+# archive CODENAME: prints the first archive URL in those source files.
 archive() {
     source_files "$1" | xargs cat | grep -v '^#' | grep -oE '(https?|file|mirror)[+a-z]*:[^] ]+' | head -n 1
 }
@@ -80,7 +82,7 @@ use_host_sources() {
     for file in /etc/apt/trusted.gpg.d/*; do cp "$file" "$root/etc/apt/trusted.gpg.d/"; done
 }
 
-# debian_archive: where this host gets Debian from, whose archives have all releases; Ubuntu's have none.
+# debian_archive: prints a Debian mirror. A Debian host's mirror has all releases; an Ubuntu mirror has none.
 debian_archive() {
     if is_debian; then archive "$(host_release)"; else echo http://deb.debian.org/debian; fi
 }
@@ -90,7 +92,7 @@ is_debian() {
     (. /etc/os-release && [ "$ID" = debian ])
 }
 
-# use_debian_sources ROOT RELEASE: this host's, with that release in the place of its own.
+# use_debian_sources ROOT RELEASE: copies this host's sources, with RELEASE replacing the host's release.
 use_debian_sources() {
     local root=$1 release=$2 own file
     if ! is_debian; then
@@ -106,7 +108,8 @@ use_debian_sources() {
 
 use_host_network() {
     local root=$1 file
-    # How to reach the archive: proxies, checks, retries. The rest belongs to other programs.
+    # Copy only the apt settings for reaching the archive (proxies, checks, retries). The rest is for other
+    # programs.
     while read -r file; do
         cp "$file" "$root$file"
     done < <(grep -lEs '^ *Acquire::(http|https|ftp|Check|Retries|ForceIPv)' /etc/apt/apt.conf.d/*)
@@ -114,7 +117,8 @@ use_host_network() {
     cp --dereference /etc/resolv.conf /etc/hosts "$root/etc/"
 }
 
-# inside_environment: how to reach package indexes and nothing else of this host's environment.
+# inside_environment: prints a clean environment that inherits only this host's package index and proxy
+# settings.
 inside_environment() {
     env | grep -iE '^(PIP_(INDEX_URL|EXTRA_INDEX_URL|TRUSTED_HOST|CERT|PROXY|DEFAULT_TIMEOUT)|(https?|no)_proxy|SSL_CERT_FILE|CI)=' || true
     echo HOME=/root
@@ -123,8 +127,8 @@ inside_environment() {
     echo TERM=dumb
 }
 
-# in_chroot ROOT DIRECTORY COMMAND...: in process and mount namespaces of its own, with /run to itself,
-# so that its libvirtd and this host's never meet and nothing survives it. It replaces its shell.
+# in_chroot ROOT DIRECTORY COMMAND...: runs COMMAND in private PID and mount namespaces with a private /run, so
+# that its libvirtd cannot conflict with the host's and no process outlives it. Replaces the calling shell.
 in_chroot() {
     local root=$1 directory=$2 environment
     shift 2

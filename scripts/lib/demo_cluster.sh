@@ -1,11 +1,11 @@
 # shellcheck shell=bash
-# The demo on several hosts: a lab, one cluster of it, an image that spreads over its nodes, and a leader
-# that dies while the playbook runs, a guest that moves between those that are left, and a playbook that
-# reboots each host while its VMs run on elsewhere.
+# The multi-host demo. It forms a cluster in a lab, distributes an image, powers off the leader while the
+# playbook runs, live-migrates a VM between the remaining hosts, and reboots each host while its VMs keep
+# running elsewhere.
 
 readonly DEMO_LAB=(scripts/lab --name demo)
 readonly CLUSTER_ACCESS=.demo/access # an API token of the cluster, and its CA
-readonly SPREAD=demo-data:1          # an image of random bytes, large enough to be watched
+readonly SPREAD=demo-data:1          # an image of random bytes, large enough to show progress
 readonly SPREAD_MB=96
 readonly SPREAD_RATE=100mbit
 readonly ROLLING=playbooks/rolling_migration.yml
@@ -21,7 +21,7 @@ set_up_cluster() {
     step "[5/9]" "cluster" "$LOGS/5-cluster.log" make_cluster "${names[@]}"
     show_spreading "${names[@]}"
     leader=$(leader_as_seen_by "${names[0]}")
-    # The first one that is asked gets the image and the VM; the leader will not live long.
+    # The first endpoint receives the image and the VM. The leader goes last, because it is about to be killed.
     endpoints=$(endpoints_of "$leader" "${names[@]}")
     echo "[7/9] ansible-playbook $PLAYBOOK"
     run_playbook cluster_log with_access "$endpoints" | while IFS= read -r line; do
@@ -36,17 +36,17 @@ set_up_cluster() {
     echo "Next: scripts/lab --name demo ssh node2 blixard cluster status · scripts/lab --name demo up · scripts/demo --down"
 }
 
-# with_access ENDPOINTS COMMAND...: the command may call the cluster's API.
+# with_access ENDPOINTS COMMAND...: runs COMMAND with credentials for the cluster's API.
 with_access() {
     env BLIXARD_ENDPOINT="$1" BLIXARD_TOKEN="$(cat $CLUSTER_ACCESS/token)" \
         BLIXARD_CA_FILE="$PWD/$CLUSTER_ACCESS/ca.pem" "${@:2}"
 }
 
-# show_spreading HOST...: the first one has an image, and all others fetch it, from each other as well.
-# On a terminal a picture shows who sends what to whom. A second run finds it done.
+# show_spreading HOST...: imports an image on the first host, and the other hosts fetch it peer-to-peer.
+# On a terminal, a diagram shows the transfers. A second run skips this step.
 show_spreading() {
     local blixard data=.demo/data.raw
-    echo "[6/9] an image of $SPREAD_MB MB spreads to $# hosts, each at $SPREAD_RATE/s"
+    echo "[6/9] distributing a $SPREAD_MB MB image to $# hosts, each limited to $SPREAD_RATE/s"
     if [ -n "$(noted_all spread)" ]; then return; fi
     blixard=(with_access "$(endpoints_of "$2" "$1")" .venv/bin/blixard)
     head -c "$((SPREAD_MB * 1000000))" /dev/urandom >$data
@@ -77,10 +77,10 @@ make_cluster() {
         on "$1" cat /var/lib/blixard/ca.pem >$CLUSTER_ACCESS/ca.pem
         on "$1" blixard token create --name demo --role operator --quiet >$CLUSTER_ACCESS/token
     fi
-    summarise "$(leader_as_seen_by "$1") leads"
+    summarise "$(leader_as_seen_by "$1") is the leader"
 }
 
-# form_cluster HOST...: the nodes of the others join the first one's cluster.
+# form_cluster HOST...: joins the other hosts to the first host's cluster.
 form_cluster() {
     local first=$1 members host
     shift
@@ -101,7 +101,8 @@ leader_as_seen_by() {
         .venv/bin/python -c 'import json, sys; print(json.load(sys.stdin)["cluster"]["leader"])'
 }
 
-# endpoints_of LAST HOST...: where the API of each listens, that of LAST at the end.
+# endpoints_of LAST HOST...: prints the hosts' API endpoints, comma-separated, with the endpoint of LAST at the
+# end.
 endpoints_of() {
     local last=$1 host
     shift
@@ -110,24 +111,24 @@ endpoints_of() {
     done | paste -sd,
 }
 
-# kill_once HOST: in the first run alone; a second one changes nothing.
+# kill_once HOST: powers off HOST in the first run only, because a second run must change nothing.
 kill_once() {
     if [ -n "$(noted_all killed)" ]; then return; fi
     note killed "$1"
     "${DEMO_LAB[@]}" kill "$1"
-    echo "     $1, which led the cluster, has lost its power"
+    echo "     powered off the leader, $1"
 }
 
-# move_once ENDPOINTS HOST...: the VM goes from one host to another while its guest counts. A second
-# run finds it done.
+# move_once ENDPOINTS HOST...: live-migrates the VM while its guest prints a counter. A second run skips this
+# step.
 move_once() {
     local endpoints=$1 lost host up=()
     shift
     if [ -n "$(noted_all moved)" ]; then
-        echo "[8/9] web1 moved in an earlier run"
+        echo "[8/9] web1 was migrated in an earlier run"
         return
     fi
-    echo "[8/9] web1 moves to another host while its guest counts on its console"
+    echo "[8/9] live-migrating web1 while its guest prints a counter on the console"
     lost=$(noted_all killed)
     for host in "$@"; do
         if [ "$host" != "$lost" ]; then up+=("$host"); fi
@@ -136,8 +137,8 @@ move_once() {
     note moved web1
 }
 
-# roll_once ENDPOINTS HOST...: each host reboots while its VMs are elsewhere, and gets them back. A
-# second run finds it done.
+# roll_once ENDPOINTS HOST...: drains and reboots each host, then migrates its VMs back. A second run skips this
+# step.
 roll_once() {
     local endpoints=$1 log=$LOGS/9-rolling.log
     shift
@@ -145,8 +146,8 @@ roll_once() {
         echo "[9/9] the hosts were rebooted in an earlier run"
         return
     fi
-    echo "[9/9] ansible-playbook $ROLLING: each host reboots, and its VM runs on elsewhere"
-    "${DEMO_LAB[@]}" up --hosts $# >"$log" 2>&1 # one of them has no power
+    echo "[9/9] ansible-playbook $ROLLING: rebooting each host while its VM keeps running on another host"
+    "${DEMO_LAB[@]}" up --hosts $# >"$log" 2>&1 # restarts the host that was powered off
     if ! BLIXARD_LAB=demo with_access "$endpoints" \
         .venv/bin/python scripts/lib/demo_rolling.py "$@" -- \
         env PYTHONDONTWRITEBYTECODE=1 ANSIBLE_HOME="$PWD/.demo/ansible" ANSIBLE_COLLECTIONS_PATH="$PWD" \

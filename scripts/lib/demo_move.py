@@ -70,7 +70,7 @@ def told(seen: list[Seen]) -> str:
     pauses = [after.at - before.at for before, after in pairwise(seen)]
     longest = max(range(len(pauses)), key=pauses.__getitem__)
     lines = [
-        f"     counts {seen[at + 1].number:<4} {pauses[at]:5.2f} s after the one before"
+        f"     counts {seen[at + 1].number:<4} {pauses[at]:5.2f} s after the previous value"
         for at in range(max(0, longest - AROUND), min(len(pauses), longest + AROUND + 1))
     ]
     missing = seen[-1].number - seen[0].number + 1 - len(seen)

@@ -40,7 +40,7 @@ def told(op: Operation) -> str:
     if op.state is not OperationState.COMPLETED:
         return f"     {op.name} stays on {op.source}: {op.message}"
     still = op.progress.downtime_ms / 1000
-    return f"     {op.name}: {op.source} -> {op.target}, stood still for {still:.2f} s"
+    return f"     {op.name}: {op.source} -> {op.target}, downtime {still:.2f} s"
 
 
 async def tell_of_moves(client: AsyncClient) -> None:

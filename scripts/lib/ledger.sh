@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# The ledger: one "KIND VALUE" line for each thing that was made, so that it can be removed.
-# It is written before or right after the thing is made, and only when a script asked for one.
+# The ledger has one "KIND VALUE" line for each resource that a script created, so that it can be removed later.
+# A line is written just before or after the resource is created, and only if LEDGER is set.
 LEDGER=${LEDGER:-}
 
 note() {
@@ -9,7 +9,7 @@ note() {
     echo "$*" >>"$LEDGER"
 }
 
-# noted KIND VALUE: whether this line is there.
+# noted KIND VALUE: succeeds if the ledger contains this line.
 noted() {
     [ -n "$LEDGER" ] && [ -f "$LEDGER" ] && grep -qxF -- "$*" "$LEDGER"
 }

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# libvirt, and what it can do on this host.
+# Starts and stops libvirt, and probes for KVM.
 
 has_systemd() {
     [ -d /run/systemd/system ]
@@ -9,7 +9,7 @@ libvirt_answers() {
     as_root timeout 10 virsh -q -c qemu:///system list --uuid >/dev/null 2>&1
 }
 
-# Starts libvirt unless it answers, and notes which of its daemons were started here.
+# Starts libvirt unless it already responds, and records the started daemons in the ledger.
 start_libvirt() {
     share_kvm_device
     if libvirt_answers; then return; fi
@@ -17,7 +17,7 @@ start_libvirt() {
         note service libvirtd.service
         as_root systemctl start libvirtd
     else
-        # libvirtd keeps the guests' consoles in virtlogd, which nothing else starts here.
+        # libvirtd needs virtlogd for guest consoles. Without systemd, nothing else starts virtlogd.
         start_daemon virtlogd
         start_daemon libvirtd
     fi
@@ -25,11 +25,11 @@ start_libvirt() {
         if libvirt_answers; then return; fi
         sleep 0.2
     done
-    fail "libvirt does not answer on qemu:///system" "$(as_root_prefix)libvirtd --verbose"
+    fail "libvirt does not respond on qemu:///system" "$(as_root_prefix)libvirtd --verbose"
 }
 
-# Where udev runs, group kvm may use /dev/kvm. Without it a device for root alone makes libvirt
-# ask QEMU again at every step what it can do, which takes seconds each time.
+# udev normally gives the kvm group access to /dev/kvm. If only root has access, libvirt probes QEMU's
+# capabilities again for every operation, which takes seconds each time.
 share_kvm_device() {
     if has_systemd || [ ! -e /dev/kvm ] || ! getent group kvm >/dev/null; then return; fi
     if [ "$(stat -c %G:%a /dev/kvm)" = kvm:660 ] || [ "$(stat -c %a /dev/kvm)" = 666 ]; then return; fi
@@ -44,7 +44,7 @@ start_daemon() {
     as_root "$1" -d
 }
 
-# The pid file outlives a killed daemon, so ask which program the process is.
+# The PID file outlives a killed daemon, so check the process's executable.
 daemon_runs() {
     local pid
     pid=$(as_root cat "/run/$1.pid" 2>/dev/null) && [ "$(as_root readlink "/proc/$pid/exe" | sed 's,.*/,,')" = "$1" ]
@@ -62,8 +62,8 @@ stop_daemon() {
     send_signal KILL "$pid"
 }
 
-# kvm_works: whether a guest really runs under KVM. The device can exist, open and create a
-# virtual CPU that then never runs; so boot one sector that writes a byte to QEMU's exit device.
+# kvm_works: succeeds if a guest actually runs under KVM. /dev/kvm can exist, open and create a vCPU that never
+# runs, so boot a single sector that writes a byte to QEMU's debug exit device:
 # mov al,0x10; out 0xf4,al; hlt. QEMU exits with (0x10 << 1) | 1.
 kvm_works() {
     local sector status=0

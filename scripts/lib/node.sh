@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The demo's node: its configuration, its process, and who may talk to it.
+# The demo's node: configuration, process management and socket access.
 
 readonly NODE_NAME=demo1
 readonly NODE_DATA=/var/lib/blixard
@@ -13,8 +13,8 @@ readonly NODE_PID=$PWD/.demo/node.pid
 readonly BLIXARDD=$PWD/.venv/bin/blixardd
 readonly BLIXARD=$PWD/.venv/bin/blixard
 
-# as_member COMMAND...: runs it as the calling user, as a member of the node's group. Membership
-# is given to this process alone: the user's login session is older than the group.
+# as_member COMMAND...: runs COMMAND as the calling user with the node's group added. The group is added to this
+# process only, because the user's login session predates the group.
 as_member() {
     local group environment=(HOME="$HOME" PATH="$PATH" LANG="${LANG:-C.UTF-8}" TERM="${TERM:-dumb}")
     if [ "$(id -u)" -eq 0 ]; then
@@ -28,7 +28,7 @@ as_member() {
 }
 
 node_ready() {
-    # As a member: others cannot look into the directory.
+    # Only members of the node's group can access the directory.
     as_member test -S "$NODE_RUN/api.sock" && as_member timeout 60 "$BLIXARD" status >/dev/null 2>&1
 }
 
@@ -37,7 +37,7 @@ node_alive() {
     if has_systemd; then
         [[ $(systemctl is-active "$NODE_UNIT") == @(active|activating|reloading) ]]
     else
-        # A process id is reused; the command line tells whether it is still our node.
+        # PIDs are reused, so check that the command line is still that of the demo's node.
         pid=$(cat "$NODE_PID" 2>/dev/null) && [ -n "$pid" ] && as_root grep -qzxF -- "$NODE_CONFIG" "/proc/$pid/cmdline" 2>/dev/null
     fi
 }
@@ -46,7 +46,7 @@ refuse_foreign_node() {
     local path
     for path in "$NODE_DATA" "$NODE_RUN"; do
         if [ -e "$path" ] && ! noted made "$path"; then
-            fail "$path is there and the demo did not make it: another Blixard node lives on this host" \
+            fail "$path exists and was not created by the demo: this host already has a Blixard node" \
                 "move it away, or use that node: blixard status"
         fi
     done
@@ -67,7 +67,7 @@ EOT
 
 # start_node ACCELERATOR (kvm or tcg)
 start_node() {
-    [ -x "$BLIXARDD" ] || fail "$BLIXARDD is missing: the environment was made without the daemon" \
+    [ -x "$BLIXARDD" ] || fail "$BLIXARDD is missing: the environment was created without the daemon" \
         "rm -r .venv && scripts/setup"
     refuse_foreign_node
     if ! getent group "$NODE_GROUP" >/dev/null; then
@@ -87,12 +87,12 @@ start_node() {
     wait_for_node
 }
 
-# A copy of the packaged unit that lasts until the next boot, run from this checkout.
+# Installs a copy of the packaged unit that runs from this checkout and lasts until the next boot.
 start_node_unit() {
     local directory=/run/systemd/system
     as_root install -D -m 644 packaging/systemd/blixardd.service "$directory/$NODE_UNIT"
     as_root mkdir -p "$directory/$NODE_UNIT.d"
-    # The checkout may be in a home or under /tmp.
+    # The checkout may be in a home directory or under /tmp.
     as_root tee "$directory/$NODE_UNIT.d/demo.conf" >/dev/null <<EOT
 [Service]
 ExecStart=
@@ -100,17 +100,17 @@ ExecStart="$BLIXARDD" --config "$NODE_CONFIG"
 Environment=PYTHONDONTWRITEBYTECODE=1
 ProtectHome=read-only
 PrivateTmp=no
-# The demo shows a failure instead of trying again.
+# The demo reports a failure instead of restarting.
 Restart=no
 EOT
     as_root systemctl daemon-reload
-    # The wait is ours: it sees the daemon's death and shows its log.
+    # Do not block here: wait_for_node detects a daemon that exits, and shows its log.
     as_root systemctl start --no-block "$NODE_UNIT"
 }
 
 start_node_process() {
     if node_alive; then return; fi
-    # What the unit's StateDirectory and RuntimeDirectory do under systemd.
+    # Create the directories that StateDirectory and RuntimeDirectory would create under systemd.
     as_root install -d -m 711 "$NODE_DATA"
     as_root install -d -m 750 -g "$NODE_GROUP" "$NODE_RUN"
     # shellcheck disable=SC2016 # expanded by the shell that is started
@@ -125,9 +125,9 @@ start_node_process() {
 wait_for_node() {
     local deadline=$((SECONDS + 300)) deaths=0
     until node_ready; do
-        # One look can fall between the start and the first instruction.
+        # A single check can run before the process has started, so require three failures in a row.
         if node_alive; then deaths=0; else deaths=$((deaths + 1)); fi
-        if [ "$deaths" -ge 3 ]; then node_failed "the node ended before it was ready"; fi
+        if [ "$deaths" -ge 3 ]; then node_failed "the node exited before it was ready"; fi
         if [ $SECONDS -ge $deadline ]; then node_failed "the node was not ready after 5 minutes"; fi
         sleep 0.2
     done

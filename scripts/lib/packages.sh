@@ -1,16 +1,16 @@
 # shellcheck shell=bash
-# Root, and Debian packages.
+# Root privileges and Debian package installation.
 
-# What blixardd needs on a host besides Python.
-# shellcheck disable=SC2034 # for who sources this
+# The packages that blixardd needs on a host, besides Python.
+# shellcheck disable=SC2034 # used by the scripts that source this file
 readonly RUN_PACKAGES=(libvirt-daemon-system libvirt-daemon-driver-qemu libvirt-clients qemu-system-x86 qemu-utils ovmf swtpm swtpm-tools dnsmasq-base ca-certificates)
 
-# as_root COMMAND...: runs it as root, through sudo when we are not.
+# as_root COMMAND...: runs COMMAND as root, through sudo if necessary.
 as_root() {
     if [ "$(id -u)" -eq 0 ]; then "$@"; else sudo -- "$@"; fi
 }
 
-# send_signal SIGNAL PID. A bare system has no kill but the shell's own.
+# send_signal SIGNAL PID: uses the shell's builtin, because a minimal system has no kill program.
 send_signal() {
     # shellcheck disable=SC2016 # expanded by the shell that is started
     as_root sh -c 'kill -s "$0" "$1"' "$1" "$2" 2>/dev/null
@@ -20,12 +20,12 @@ as_root_prefix() {
     if [ "$(id -u)" -ne 0 ]; then echo "sudo "; fi
 }
 
-# Asks for the password once, here, rather than in the middle of a step whose output is a log.
+# Prompts for the sudo password now, rather than during a step whose output goes to a log.
 check_root() {
     if [ "$(id -u)" -eq 0 ]; then return; fi
-    command -v sudo >/dev/null || fail "this needs root or sudo, and there is no sudo" "su -c '$0'"
+    command -v sudo >/dev/null || fail "this script needs root, and sudo is not installed" "su -c '$0'"
     if sudo -n true 2>/dev/null; then return; fi
-    [ -t 0 ] || fail "sudo wants a password and there is no terminal to ask on" "sudo -v && $0"
+    [ -t 0 ] || fail "sudo needs a password, but there is no terminal to prompt on" "sudo -v && $0"
     sudo -v || fail "sudo was refused for $(id -un)" "su -c '$0'"
 }
 
@@ -33,10 +33,10 @@ need_command() {
     command -v "$1" >/dev/null || fail "$1 is missing (package $2)" "scripts/setup"
 }
 
-# missing_packages NAME...: those that are not installed, one a line.
+# missing_packages NAME...: prints the packages that are not installed, one per line.
 missing_packages() {
     local installed
-    # dpkg-query ends with 1 when it does not know one of them.
+    # dpkg-query exits with 1 if any package is unknown.
     installed=$({ dpkg-query -W -f '${db:Status-Status} ${Package}\n' "$@" 2>/dev/null || true; } | sed -n 's/^installed //p')
     printf '%s\n' "$@" | grep -vxF -f <(echo "$installed") || true
 }
@@ -48,7 +48,7 @@ apt_lists_present() {
     as_root apt-get -qq update
 }
 
-# install_packages NAME...: installs what is missing, and nothing it recommends.
+# install_packages NAME...: installs the missing packages, without recommended packages.
 install_packages() {
     local missing
     missing=$(missing_packages "$@")
@@ -56,10 +56,10 @@ install_packages() {
     mapfile -t missing <<<"$missing"
     echo "installing: ${missing[*]}"
     apt_lists_present
-    # An installation that was interrupted would make apt refuse this one.
+    # Finish any interrupted installation first, or apt refuses to run.
     as_root dpkg --configure -a
     if ! install_noted "${missing[@]}"; then
-        # The lists may be older than the archive's last change.
+        # The package lists may be out of date.
         as_root apt-get -qq update
         install_noted "${missing[@]}" || fail "apt-get could not install ${missing[*]}" \
             "$(as_root_prefix)apt-get update && $(as_root_prefix)apt-get install --no-install-recommends ${missing[*]}"
@@ -73,24 +73,24 @@ install_noted() {
     apt_get -y install "$@"
 }
 
-# --no-remove: to install for us must not take a package away from its owner.
+# --no-remove: an installation must never remove one of the user's packages.
 apt_get() {
     as_root env DEBIAN_FRONTEND=noninteractive apt-get -qq -o DPkg::Lock::Timeout=120 -o Dpkg::Use-Pty=0 \
         --no-install-recommends --no-remove "$@"
 }
 
-# Writes down, before anything is installed, which packages will be new and which accounts
-# and directories are there: an interrupted installation can be undone too.
+# Records the packages to be installed, and the current accounts and paths, before anything is installed, so
+# that even an interrupted installation can be undone.
 note_planned_packages() {
     local name
     if [ -z "$LEDGER" ]; then return; fi
     while read -r name; do note package "$name"; done < <(planned_packages "$@")
     while read -r name; do note leftover "$name"; done < <(absent_paths)
-    # polkit's package gives this directory, which systemd's may have made, to polkit's user.
+    # The polkit package changes the owner of this directory, which the systemd package may have created.
     if [ -d /usr/share/polkit-1/rules.d ] && [ -z "$(noted_all restore)" ]; then
         note restore "$(stat -c '%a %u:%g %n' /usr/share/polkit-1/rules.d)"
     fi
-    # libvirt wakes systemd-machined, which outlives it.
+    # libvirt activates systemd-machined, which keeps running after libvirt stops.
     if has_systemd && ! systemctl -q is-active systemd-machined.service; then note service systemd-machined.service; fi
     [ -f "$LEDGER.accounts" ] || list_accounts >"$LEDGER.accounts"
 }
@@ -100,10 +100,11 @@ planned_packages() {
     apt_get -s install "$@" | sed -n 's/^Inst \([^ ]*\) (.*/\1/p'
 }
 
-# Paths that the packages' scripts and daemons leave behind even when they are purged. At the end, as ls -F
-# shows them: a slash for directories that others may use as well, @ for links that then lead nowhere.
+# Prints the paths from package-leftovers that do not exist yet. Packages leave those paths behind even after a
+# purge. As in ls -F, a trailing / marks a directory that other software may share, and @ marks a symlink that
+# is left dangling.
 absent_paths() {
-    # As root: others cannot see into /root. The paths are the program's standard input.
+    # Run as root, because other users cannot read /root. The paths arrive on standard input.
     # shellcheck disable=SC2016 # expanded by the shell that is started
     as_root sh -c 'while read -r path; do [ -e "${path%@}" ] || [ -L "${path%@}" ] || echo "$path"; done' <scripts/lib/package-leftovers
 }
@@ -113,7 +114,7 @@ list_accounts() {
     getent group | sed 's/^\([^:]*\):.*/group \1/'
 }
 
-# Notes the accounts that have appeared since note_planned_packages.
+# Records the accounts that were created since note_planned_packages.
 settle_accounts() {
     local line
     if [ -z "$LEDGER" ] || [ ! -f "$LEDGER.accounts" ]; then return; fi

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# Removes what the ledger says was made, in the reverse order of the making. Each part works
-# when the ones before it never happened or were undone already.
+# Removes the resources in the ledger, in reverse order of creation. Each step is idempotent, and also works if
+# setup stopped early.
 
 # tear_down KEEP_PACKAGES (yes or no)
 tear_down() {
@@ -9,13 +9,13 @@ tear_down() {
     remove_node
     remove_system_packages "$1"
     remove_checkout_files
-    echo "removed: what this demo made"
+    echo "removed: everything that the demo created"
 }
 
 remove_guests() {
     if [ -z "$(noted_all node)" ] || [ ! -x "$BLIXARD" ] || ! node_ready; then return 0; fi
     echo "deleting the VMs and images of $NODE_NAME"
-    # Whatever the node cannot delete goes with its directory and its domains, below.
+    # Anything that the node fails to delete is removed later, with the node's directory and domains.
     delete_all vm --force || echo "the node did not delete every VM; see $NODE_LOG"
     delete_all image || echo "the node did not delete every image; see $NODE_LOG"
 }
@@ -45,7 +45,7 @@ remove_node() {
     remove_accounts group "$NODE_GROUP"
 }
 
-# A node that could not be asked leaves its domains behind: those with a disk in its directory.
+# Removes the domains that an unreachable node left behind, identified by a disk in the node's data directory.
 remove_orphaned_domains() {
     local domain
     if ! libvirt_answers; then return; fi
@@ -57,8 +57,8 @@ remove_orphaned_domains() {
     done
 }
 
-# The network behind nat, if a VM of the demo's node needed it. libvirt keeps the host's IPv4
-# forwarding on, which it does not take back for its own networks either.
+# Removes the libvirt network behind `nat`, if the demo's node created it. IPv4 forwarding stays enabled on the
+# host, as it does when libvirt removes any other network.
 remove_nat_network() {
     local owner
     if ! libvirt_answers; then return; fi
@@ -99,7 +99,7 @@ stop_daemons() {
     for name in $(noted_all service); do as_root systemctl stop "$name" 2>/dev/null || true; done
 }
 
-# purge_packages LOG AGAIN: those in the ledger. AGAIN is the command that takes a failed one up.
+# purge_packages LOG AGAIN: purges the packages in the ledger. AGAIN is the command that retries a failed purge.
 purge_packages() {
     local log=$1 again=$2 installed needed
     mapfile -t installed < <(installed_of "$(noted_all package)")
@@ -107,14 +107,14 @@ purge_packages() {
         needed=$(packages_that_need "${installed[@]}")
         if [ -n "$needed" ]; then
             stop_daemons
-            echo "kept: the packages, because these need them: $needed"
+            echo "kept: the packages, because other packages depend on them: $needed"
             return
         fi
     fi
     stop_daemons
     if [ ${#installed[@]} -gt 0 ]; then
         echo "purging ${#installed[@]} packages"
-        # A system without an init got systemd-sysv with them, which apt counts as essential from then on.
+        # On a system without an init, the packages pulled in systemd-sysv, which apt then treats as essential.
         as_root env DEBIAN_FRONTEND=noninteractive apt-get -qq -y -o DPkg::Lock::Timeout=120 -o Dpkg::Use-Pty=0 \
             --allow-remove-essential purge "${installed[@]}" >>"$log" 2>&1 || {
             tail -n 12 "$log" | sed 's/^/      | /' >&2
@@ -151,7 +151,7 @@ remove_leftovers() {
     done < <(noted_all restore)
 }
 
-# installed_of LIST: those of the listed packages that dpkg still knows, also as leftover settings.
+# installed_of LIST: prints the listed packages that are installed or have configuration files left.
 installed_of() {
     local name status
     for name in $1; do
@@ -160,13 +160,13 @@ installed_of() {
     done
 }
 
-# packages_that_need NAME...: packages installed later that a purge of these would take along.
+# packages_that_need NAME...: prints the other packages that purging these packages would also remove.
 packages_that_need() {
     as_root apt-get -qq -s --allow-remove-essential purge "$@" | sed -n 's/^\(Purg\|Remv\) \([^ ]*\) .*/\2/p' |
         grep -vxF -f <(printf '%s\n' "$@") | tr '\n' ' ' || true
 }
 
-# remove_accounts KIND [NAME]: the noted users or groups, or that one if it is noted.
+# remove_accounts KIND [NAME]: removes the users or groups in the ledger, or only NAME if the ledger has it.
 remove_accounts() {
     local name
     for name in $(noted_all "$1"); do
@@ -179,9 +179,9 @@ remove_accounts() {
 remove_checkout_files() {
     local path
     for path in $(noted_all venv); do rm -rf "$path"; done
-    # Labs are made of what is in there.
+    # Existing labs need the layers in .cache.
     if noted made "$PWD/.cache" && [ ! -d .lab ]; then as_root rm -rf .cache; fi
     find . -name __pycache__ -not -path './.venv/*' -prune -exec rm -rf {} +
-    # The ledger goes last: an interrupted removal can be taken up again.
+    # Remove the ledger last, so that an interrupted teardown can be resumed.
     rm -rf .demo
 }

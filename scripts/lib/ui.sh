@@ -1,9 +1,9 @@
 # shellcheck shell=bash
-# Steps, their progress and their failures.
+# Runs the steps of a script and reports their progress and failures.
 
-# A step's function runs in a subshell with its output in a log. It tells its result through
-# two small files: `summarise TEXT` for the line that is shown, `fail CAUSE NEXT` for a failure.
-# Exported: a step may run another script, which then tells the same way.
+# A step's function runs in a subshell, with its output in a log. It reports its result through files in
+# STEP_DIR: `summarise TEXT` sets the line that is shown, and `fail CAUSE NEXT` reports a failure.
+# Exported, so that a script started by a step can report its result in the same way.
 export STEP_DIR=${STEP_DIR:-}
 
 summarise() {
@@ -28,7 +28,7 @@ step() {
     mkdir -p "$(dirname "$log")"
     STEP_DIR=$(mktemp -d)
     : >"$STEP_DIR/summary"
-    # In a process group of its own, so that an interrupt reaches everything it started.
+    # Use a separate process group, so that an interrupt reaches every process that the step started.
     set -m
     ("$@") </dev/null >"$log" 2>&1 &
     pid=$!
@@ -52,7 +52,7 @@ step_line() {
     printf '%s %-18s %-52s %s\n' "$1" "$2" "$3" "$4"
 }
 
-# Turns a spinner while PID runs, on a terminal only and only past the second second.
+# Shows a spinner while PID runs, only on a terminal and only after two seconds.
 show_progress() {
     local pid=$1 text=$2 started=$SECONDS frames='|/-=' i=0
     [ -t 1 ] || return 0
@@ -67,7 +67,7 @@ show_progress() {
 
 show_failure() {
     local status=$1 log=$2 cause next
-    cause=$(cat "$STEP_DIR/cause" 2>/dev/null) || cause="a command ended with status $status"
+    cause=$(cat "$STEP_DIR/cause" 2>/dev/null) || cause="a command exited with status $status"
     next=$(cat "$STEP_DIR/next" 2>/dev/null) || next="less $log"
     {
         printf '      cause: %s\n' "$cause"

@@ -3,7 +3,7 @@ all:
   vars:
     blixard_consensus: etcd
     blixard_etcd_backups_kept: 2
-    # The scenario asks etcd with etcdctl itself, not through the roles' command.
+    # The scenario queries etcd with etcdctl directly, not through the roles' command.
     etcdctl:
       - etcdctl
       - --endpoints=https://127.0.0.1:2379

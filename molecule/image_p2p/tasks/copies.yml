@@ -13,7 +13,7 @@
   register: stored
   changed_when: false
 
-- name: See who has a copy
+- name: Check which hosts have a replica of the image
   ansible.builtin.assert:
     that: (hashed.stdout.split()[0] in stored.stdout.split()) == (inventory_hostname in holders)
     quiet: true

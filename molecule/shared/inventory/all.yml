@@ -6,11 +6,11 @@ all:
     scratch: "{{ lookup('env', 'MOLECULE_EPHEMERAL_DIRECTORY') }}"
     lab: "{{ checkout }}/scripts/lab"
     guest_image: "{{ checkout }}/.cache/guest/tiny-debian.qcow2"
-    # The id changes with each boot, so the console shows whether a guest ran on.
+    # The boot ID changes with each boot, so the console shows whether a guest kept running.
     heartbeat: |
       #!/bin/sh
       while :; do echo "ALIVE $(cat /proc/sys/kernel/random/boot_id)"; sleep 1; done &
-    # What look.yml finds, and what note.yml kept of that.
+    # The guests that look.yml finds now, and the state that note.yml recorded earlier.
     guests: >-
       {{ ansible_play_hosts | map('extract', hostvars, ['seen', 'stdout']) | map('from_yaml') | select | combine }}
     before: "{{ lookup('file', scratch ~ '/guests.json') | from_json }}"

@@ -5,7 +5,7 @@
   register: seen
   changed_when: false
 
-- name: See that none runs twice
+- name: Check that no guest runs on two hosts
   ansible.builtin.assert:
     that: >-
       ansible_play_hosts | map('extract', hostvars, ['seen', 'stdout_lines']) | flatten | select | length

@@ -1,5 +1,5 @@
 ---
-- name: See that the host has booted since
+- name: Check that the host has rebooted
   ansible.builtin.command:
     argv: [cat, /proc/sys/kernel/random/boot_id, /root/boot_id]
   register: boots

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# How people, Ansible and the hosts themselves reach the hosts of a lab by name.
+# SSH keys, SSH configuration, Ansible inventory and /etc/hosts for reaching the lab's hosts by name.
 
-# make_keys: one that opens every host, and one that every host shows.
+# make_keys: creates one login key and one host key, both shared by all hosts.
 make_keys() {
     local name owner=${SUDO_UID:-$(id -u)}:${SUDO_GID:-$(id -g)}
     for name in key host_key; do
@@ -10,7 +10,7 @@ make_keys() {
             ssh-keygen -q -t ed25519 -N '' -C "blixard-lab" -f "$STATE/$name"
         fi
     done
-    # ssh takes no key that others may read, so it belongs to who called sudo.
+    # ssh rejects a key that others can read, so the key must belong to the user who ran sudo.
     chown "$owner" "$STATE/key"
     echo "lab $(cat "$STATE/host_key.pub")" >"$STATE/known_hosts"
 }
@@ -53,18 +53,18 @@ write_inventory() {
 EOT
 }
 
-# wheelhouse_of HOST: one more variable. Only who installs Blixard there wants wheels.
+# wheelhouse_of HOST: prints an extra host variable for bare hosts, which need wheels to install Blixard.
 wheelhouse_of() {
     if [ "$BARE" = yes ]; then echo ", \"blixard_wheelhouse\": \"$(layer wheels "$(release_of "$1")")/wheels.tar\""; fi
 }
 
-# socket_name: where ssh keeps Ansible's connection to a host (%h) open. By itself Ansible names that after
-# the host alone, and the node1 of another lab, or of this one before a `down`, would answer.
+# socket_name: prints the name of the SSH control socket for a host (%h). Ansible's default depends only on the
+# host name, so it could reuse a connection to node1 of another lab, or of this lab before a `down`.
 socket_name() {
     echo "lab-$(sha256sum "$STATE/host_key.pub" | cut -c 1-12)-%%h"
 }
 
-# The node's own name has its real address: others are told it.
+# A host's own name must resolve to its real address, because the node advertises that address to its peers.
 write_hosts() {
     local host
     echo "127.0.0.1 localhost"

@@ -1,12 +1,12 @@
 # shellcheck shell=bash
-# The hosts of a lab. What one wrote is in hosts/NAME/disk, over the layers, and stays until `down`.
+# The hosts of a lab. A host's writes go to hosts/NAME/disk, on top of the layers, and persist until `down`.
 
-# machine_of HOST: its name on this machine, for its cgroups and its cable.
+# machine_of HOST: prints the container name, which also names the host's cgroups and veth link.
 machine_of() {
     echo "lab$(lab_number)-$1"
 }
 
-# hosts: their names, in order.
+# hosts: prints the host names in order.
 hosts() {
     if [ -d "$STATE/hosts" ]; then find "$STATE/hosts" -maxdepth 1 -name 'node*' -printf '%f\n' | sort -V; fi
 }
@@ -24,19 +24,19 @@ state_of() {
     fi
 }
 
-# root_of HOST: where its files can be changed from here.
+# root_of HOST: prints the directory through which this machine can modify the host's files.
 root_of() {
     if [ "$(state_of "$1")" = off ]; then echo "$STATE/hosts/$1/disk"; else echo "/proc/$(leader_of "$(machine_of "$1")")/root"; fi
 }
 
-# in_host HOST COMMAND...: as root, past the network.
+# in_host HOST COMMAND...: runs COMMAND as root in the host's namespaces, without using the network.
 in_host() {
     local host=$1
     shift
     enter_booted "$(leader_of "$(machine_of "$host")")" "$@"
 }
 
-# release_of HOST: its Debian. One that is not there yet takes its turn in RELEASES.
+# release_of HOST: prints the host's Debian release. A new host gets one from RELEASES, round-robin.
 release_of() {
     cat "$STATE/hosts/$1/release" 2>/dev/null || turn_of "$1"
 }
@@ -47,7 +47,7 @@ turn_of() {
     echo "${turns[(${1#node} - 1) % ${#turns[@]}]}"
 }
 
-# layers_under RELEASE: what is under a host's disk, the uppermost first.
+# layers_under RELEASE: prints the lower layers of a host's disk, topmost first.
 layers_under() {
     case $BARE$WITH_LIBVIRT in
     yesno) layer bare "$1" ;;
@@ -56,7 +56,7 @@ layers_under() {
     esac
 }
 
-# make_host HOST: its disk, unless it has one.
+# make_host HOST: creates the host's disk if it is missing.
 make_host() {
     local directory=$STATE/hosts/$1 part=$STATE/hosts/.$1 disk release
     if [ -d "$directory" ]; then return; fi
@@ -76,34 +76,34 @@ make_host() {
     install -m 600 "$STATE/host_key" "$disk/etc/ssh/ssh_host_ed25519_key"
     install -m 600 "$STATE/key.pub" "$disk/root/.ssh/authorized_keys"
     if [ "$BARE" = yes ]; then
-        # As fill_base does: the package leaves the file as it finds it.
+        # The same setting as in fill_base. Installing the libvirt package keeps an existing file.
         mkdir -p "$disk/etc/libvirt"
         echo 'host_uuid_source = "machine-id"' >"$disk/etc/libvirt/libvirtd.conf"
-        # The base has no lists of packages, and Ansible would take their new directory for fresh ones.
+        # The image has no package lists. Backdate the directory, or Ansible would consider the apt cache fresh.
         install -d -m 755 "$disk"/var{,/lib,/lib/apt,/lib/apt/lists}
         touch -d @0 "$disk/var/lib/apt/lists"
     else
         mkdir "$disk/etc/blixard"
         sed "s/^#accelerator = .*/accelerator = \"$(accelerator "$release")\"/" packaging/blixard.toml >"$disk/etc/blixard/blixard.toml"
     fi
-    # Guests start as soon as the host has booted: that is before `open_cgroups` can be said from here.
+    # Guests start as soon as the host has booted, before this script can call `open_cgroups`.
     mkdir -p "$disk/etc/systemd/system/libvirtd.service.d"
     cat >"$disk/etc/systemd/system/libvirtd.service.d/lab.conf" <<'EOT'
 [Service]
 ExecStartPre=/bin/sh -c 'sed -n "s/^cgroup \\([^ ]*\\) cgroup ro,.*/\\1/p" /proc/mounts | xargs -r -n 1 mount -o remount,bind,rw'
 EOT
-    # A device of its own: this machine's belongs to a group that has another number in there, and a
-    # bare host has none yet.
+    # Create a separate device node. The group of this machine's /dev/kvm has a different GID in the container,
+    # and a bare host does not have that group yet.
     if [ "$(accelerator "$release")" = kvm ]; then echo 'c /dev/kvm 0666 root root - 10:232' >"$disk/etc/tmpfiles.d/kvm.conf"; fi
     mv "$part" "$directory"
 }
 
-# overlay_works DIRECTORY: not where DIRECTORY is on an overlay itself. Then a host is a copy.
+# overlay_works DIRECTORY: fails if DIRECTORY is itself on an overlay. The host's disk is then a full copy.
 overlay_works() {
     unshare --mount scripts/lib/lab/lay "$1" true 2>/dev/null
 }
 
-# put_code HOST: this checkout's, unless the host has it. A daemon that runs starts anew with it.
+# put_code HOST: installs this checkout's code if the host has another version, and restarts a running daemon.
 put_code() {
     local root wanted
     root=$(root_of "$1") wanted=${CODE[$(release_of "$1")]}
@@ -112,14 +112,14 @@ put_code() {
     cp -a "$wanted/." "$root/"
     if [ "$(state_of "$1")" = running ]; then
         in_host "$1" systemctl daemon-reload
-        in_host "$1" systemctl try-reload-or-restart libvirtd # looks for its hooks anew
+        in_host "$1" systemctl try-reload-or-restart libvirtd # rescans its hooks
         in_host "$1" systemctl restart --no-block blixardd
     fi
-    # Last, so that an interrupted change is made again.
+    # Write the marker last, so that an interrupted update is repeated.
     echo "${wanted##*/}" >"$root/opt/blixard/code"
 }
 
-# boot_host HOST: returns at once; await_host tells when it is up.
+# boot_host HOST: returns immediately. Use await_host to wait for the boot.
 boot_host() {
     local directory=$STATE/hosts/$1 machine
     machine=$(machine_of "$1")
@@ -131,14 +131,14 @@ Address=$(address_of "$1")/24
 LinkLocalAddressing=no
 EOT
     mkdir -p "$STATE/shared"
-    # In a session of its own: an interrupt is for this script.
+    # Use a new session, so that Ctrl-C interrupts this script and not the host.
     boot_system "$machine" "$directory/console.log" setsid nsenter --net="$STATE/net" unshare --mount --propagation slave \
         scripts/lib/lab/lay "$directory" scripts/lib/lab/run_host "$machine" \
         "${NSPAWN[@]}" --machine="$machine" --hostname="$1" --directory="$directory/root" --network-bridge=lab \
         --bind="$STATE/shared:/mnt/shared"
 }
 
-# await_host HOST: until its services run, blixardd among them if the host has it.
+# await_host HOST: waits until the host's services are running, including blixardd if it is installed.
 await_host() {
     local machine leader
     machine=$(machine_of "$1")
@@ -147,15 +147,15 @@ await_host() {
     open_cgroups "$leader"
     set_rate "$1"
     if ! in_host "$1" systemctl --quiet is-enabled blixardd 2>/dev/null; then return; fi
-    # It waits for a start that is under way.
+    # `systemctl start` waits for a start that is already in progress.
     if ! in_host "$1" systemctl --quiet start blixardd; then
         in_host "$1" journalctl -q --no-pager -o cat -n 20 -u blixardd
-        fail "blixardd does not run on $1" "$SELF ssh $1 journalctl -u blixardd"
+        fail "blixardd failed to start on $1" "$SELF ssh $1 journalctl -u blixardd"
     fi
 }
 
-# power_off HOST: as a power loss: nobody on the network hears of it, as they would of connections
-# that a dying process closes. What it had written is on its disk.
+# power_off HOST: simulates a power loss. The link is deleted first, so that peers do not see the connections
+# close when the processes die. Data that the host has written stays on its disk.
 power_off() {
     if network_exists; then in_network ip link delete "$(port_of "$1")" 2>/dev/null || true; fi
     end_system "$(machine_of "$1")"

@@ -1,15 +1,15 @@
 # shellcheck shell=bash
-# What the hosts of a lab are made of. Each is a directory, made once for each release of Debian and named
-# by what it is made of.
+# The file system layers of the lab's hosts. Each layer is a directory that is built once per Debian release and
+# named by a hash of its inputs.
 #
 #   bare    Debian with systemd, sshd and Python, and a package mirror in /srv/mirror with the rest
-#   base    a copy of it, with libvirt and all else from that mirror
-#   wheels  what Blixard depends on, as wheels.tar
-#   python  /opt: the virtual environment with these
+#   base    a copy of bare, with libvirt and the other packages from that mirror
+#   wheels  Blixard's dependencies, as wheels.tar
+#   python  /opt: the virtual environment with those wheels
 #   code    Blixard itself, from this checkout, installed as the README says; copied into each host
 #
-# A host is bare, or base, or python is laid on base. python only adds files, so a system can be laid
-# by overlayfs or copied together.
+# A host uses bare, base, or python on top of base. python only adds files, so the layers can be combined either
+# by overlayfs or by copying.
 
 LAYERS=$(realpath -m "${LAB_CACHE:-.cache/lab}")
 readonly LAYERS
@@ -17,7 +17,7 @@ readonly BARE_PACKAGES=(systemd systemd-sysv dbus openssh-server iproute2 iputil
 readonly HOST_PACKAGES=(nftables logrotate python3-venv python3-libvirt "${RUN_PACKAGES[@]}")
 readonly MIRROR_PACKAGES=("${HOST_PACKAGES[@]}" etcd-server etcd-client) # for blixard_consensus: etcd
 
-# layer KIND RELEASE: its directory, whether it is there or not.
+# layer KIND RELEASE: prints the layer's directory, which may not exist yet.
 layer() {
     echo "$LAYERS/$1-$2-$("key_of_$1" "$2" | sha256sum | cut -c 1-12)"
 }
@@ -51,7 +51,8 @@ key_of_code() {
     find blixard packaging pyproject.toml -name __pycache__ -prune -o -type f -print0 | LC_ALL=C sort -z | xargs -0 sha256sum
 }
 
-# make_layer KIND RELEASE: makes it unless it is there. Two labs may want the same one.
+# make_layer KIND RELEASE: builds the layer if it is missing. Takes a lock, because two labs may need the same
+# layer.
 make_layer() {
     local directory
     directory=$(layer "$1" "$2")
@@ -63,14 +64,14 @@ make_layer() {
     exec {lock}>&-
 }
 
-# Each change of the code makes one for each release. Hosts have copies, so that an old one is missed by
-# nobody; a new one may be another lab's, which is about to copy it.
+# Prunes the code layers, since every code change adds one per release. Hosts have copies, so old layers are
+# unused. Recent layers are kept, because another lab may be about to copy one.
 keep_newest_code() {
     find "$LAYERS" -maxdepth 1 -type d -name 'code-*' -printf '%T@ %p\n' | sort -rn | tail -n +21 | cut -d' ' -f2- |
         while read -r directory; do rm -rf "$directory" "$directory.log"; done
 }
 
-# own_release: this machine's, but Ubuntu 22.04's Python is too old for Blixard.
+# own_release: prints this machine's release, or bookworm on Ubuntu 22.04, whose Python is too old for Blixard.
 own_release() {
     case $(host_release) in
     jammy) echo bookworm ;;
@@ -89,7 +90,7 @@ fill_bare() {
     : >"$root/etc/machine-id"
 }
 
-# fill_mirror ROOT: the hosts reach no other one.
+# fill_mirror ROOT: creates a local package mirror, because the hosts cannot reach any other mirror.
 fill_mirror() {
     local package
     mkdir -p "$1/srv/mirror/partial"
@@ -114,19 +115,20 @@ fill_base() {
     add_packages "$root" "${HOST_PACKAGES[@]}"
     install -m 644 packaging/sysusers.d/blixard.conf "$root/usr/lib/sysusers.d/"
     chroot "$root" systemd-sysusers blixard.conf
-    # The hosts share one hardware, and libvirt moves no guest to a host with the same id.
+    # The hosts share a hardware UUID, and libvirt refuses to migrate between hosts with the same UUID.
     echo 'host_uuid_source = "machine-id"' >>"$root/etc/libvirt/libvirtd.conf"
     empty_caches "$root"
 }
 
-# on_base RELEASE BINDS COMMAND...: runs it in the base, which stays as it is; see enter_chroot for BINDS.
+# on_base RELEASE BINDS COMMAND...: runs COMMAND in the base layer, which must not change. See enter_chroot for
+# BINDS.
 on_base() {
     local release=$1 binds=$2
     shift 2
     (BINDS=$binds in_chroot "$(layer base "$release")" / env PIP_NO_CACHE_DIR=1 TMPDIR=/dev/shm "$@")
 }
 
-# tested_versions RELEASE: the file with those for its Python.
+# tested_versions RELEASE: prints the constraints file for the release's Python version.
 tested_versions() {
     echo "constraints/$(readlink "$(layer base "$1")/usr/bin/python3").txt"
 }
@@ -135,7 +137,7 @@ fill_wheels() {
     local binds="/srv $PWD"$'\n'"/mnt $1" pip=(/mnt/pip/bin/pip --disable-pip-version-check -q)
     mkdir -p "$1"
     on_base "$2" "$binds" python3 -m venv /mnt/pip
-    # As scripts/lib/python.sh does: the versions that the tests passed with, else the newest.
+    # As in scripts/lib/python.sh: prefer the tested versions, and fall back to the newest.
     on_base "$2" "$binds" "${pip[@]}" wheel --wheel-dir /mnt/wheels --constraint "/srv/$(tested_versions "$2")" '/srv[ssh]' ||
         on_base "$2" "$binds" "${pip[@]}" wheel --wheel-dir /mnt/wheels '/srv[ssh]'
     rm "$1"/wheels/blixard-*.whl
@@ -149,7 +151,7 @@ fill_python() {
     mkdir -p "$1/opt"
     on_base "$2" "$binds" python3 -m venv --system-site-packages /opt/blixard
     on_base "$2" "$binds" sh -c 'tar -C /dev/shm -xf /mnt/wheels.tar && "$@" /dev/shm/wheels/*.whl' sh "${pip[@]}" install --no-index --no-deps
-    # What builds the wheel, so that a change of the code needs no network.
+    # Install the build backend now, so that rebuilding after a code change needs no network.
     on_base "$2" "$binds" "${pip[@]}" install --target /opt/build hatchling
 }
 
@@ -165,8 +167,8 @@ fill_code() {
     ln -s ../blixardd.service "$1/etc/systemd/system/multi-user.target.wants/"
 }
 
-# accelerator RELEASE: kvm or tcg, as a system of that release finds it. The probe takes seconds where KVM
-# is broken; its result holds until the next boot.
+# accelerator RELEASE: prints kvm or tcg, as probed from a system of that release. The probe takes seconds where
+# KVM is broken, so the result is cached until the next boot.
 accelerator() {
     local found=$LAYERS/accelerator boot
     boot=$(cat /proc/sys/kernel/random/boot_id)

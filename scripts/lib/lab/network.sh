@@ -1,9 +1,9 @@
 # shellcheck shell=bash
-# A lab's network: a namespace of its own with a bridge, which no firewall of this machine reaches,
-# and one link from there to this machine. All of it ends with the namespace.
+# A lab's network is a bridge in a separate network namespace, out of reach of this machine's firewall, with one
+# veth link to this machine. Deleting the namespace removes all of it.
 #
-# The lab's number names what the machine sees of it: the link blixlabN, the network 10.213.N.0/24.
-# Host K has the address .K+10 there, this machine has .1.
+# The lab's number N determines the link name blixlabN and the subnet 10.213.N.0/24.
+# Host K has the address .K+10, and this machine has .1.
 
 # in_network COMMAND...
 in_network() {
@@ -23,7 +23,7 @@ address_of() {
     echo "10.213.$(lab_number).$((${1#node} + 10))"
 }
 
-# port_of HOST: the bridge's end of its cable, as systemd-nspawn names it.
+# port_of HOST: prints the bridge side of the host's veth link, as systemd-nspawn names it.
 port_of() {
     echo "vb-$(machine_of "$1")"
 }
@@ -38,7 +38,7 @@ make_network() {
     in_network sh -c 'ip link set uplink master lab && ip link set uplink up'
     ip address add "10.213.$(lab_number).1/24" dev "blixlab$(lab_number)"
     ip link set "blixlab$(lab_number)" up
-    # The drops between hosts: pairs of "from . to".
+    # Network partitions: traffic is dropped for each "from . to" pair in the set.
     in_network nft -f - <<'EOT'
 table bridge lab {
     set cuts { type ifname . ifname; }
@@ -50,8 +50,8 @@ table bridge lab {
 EOT
 }
 
-# take_number: the one from before, else the first that no other lab and no route has. Making the
-# link decides.
+# take_number: reuses the lab's previous number, or takes the first that no other lab or route uses. Creating
+# the link claims the number atomically.
 take_number() {
     local number
     for number in $(cat "$STATE/number" 2>/dev/null) {0..255}; do
@@ -65,13 +65,13 @@ take_number() {
 }
 
 remove_network() {
-    # The namespace may live on for a while, in the mount namespace of some process.
+    # Delete the link explicitly: another process's mount namespace may keep the network namespace alive.
     if [ -f "$STATE/number" ]; then ip link delete "blixlab$(lab_number)" 2>/dev/null || true; fi
     if network_exists; then umount "$STATE/net"; fi
     rm -f "$STATE/net"
 }
 
-# cut_off FROM TO: what FROM sends to TO is lost.
+# cut_off FROM TO: drops all traffic from FROM to TO.
 cut_off() {
     in_network nft add element bridge lab cuts "{ \"$(port_of "$1")\" . \"$(port_of "$2")\" }"
 }
@@ -81,14 +81,14 @@ heal_cuts() {
     in_network nft flush set bridge lab cuts
 }
 
-# cuts: one "FROM TO" a line.
+# cuts: prints one "FROM TO" pair per line.
 cuts() {
     if ! network_exists; then return; fi
     in_network nft list set bridge lab cuts | tr , '\n' |
         sed -n 's/.*"vb-[^"]*-\(node[0-9]*\)" \. "vb-[^"]*-\(node[0-9]*\)".*/\1 \2/p' | sort -V
 }
 
-# set_rate HOST: what its network card carries in each direction.
+# set_rate HOST: applies the bandwidth limit to both directions of the host's link.
 set_rate() {
     local rate
     rate=$(rate)
@@ -96,12 +96,12 @@ set_rate() {
     limit "$rate" host0 nsenter --target "$(leader_of "$(machine_of "$1")")" --net
 }
 
-# rate: the one in force, or none.
+# rate: prints the current bandwidth limit, or "none".
 rate() {
     cat "$STATE/rate" 2>/dev/null || echo none
 }
 
-# limit RATE INTERFACE PREFIX...: PREFIX runs tc where INTERFACE is.
+# limit RATE INTERFACE PREFIX...: PREFIX is a wrapper that runs tc in the namespace of INTERFACE.
 limit() {
     local rate=$1 interface=$2
     shift 2
@@ -112,8 +112,8 @@ limit() {
     fi
 }
 
-# burst RATE: bytes that may go at once: those of 10 ms, by which a busy machine is late, but a few
-# packets at least.
+# burst RATE: prints the burst size in bytes. It covers 10 ms of traffic, the scheduling delay on a busy
+# machine, and at least a few packets.
 burst() {
     local bits=${1%%[kmg]bit}
     case $1 in

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What a person sees of a lab.
+# The output of `scripts/lab status`.
 
 do_status() {
     local host cuts format='%-7s %-13s %-8s %-21s %-9s %s\n'
@@ -13,10 +13,10 @@ do_status() {
                 "$(cat "$STATE/hosts/$host/release" 2>/dev/null || echo -)"                 "$(faults_of "$host" "$cuts")"
         done
     } | sed 's/ *$//'
-    if [ "$(rate)" != none ]; then echo "each host sends and receives at most $(rate)"; fi
+    if [ "$(rate)" != none ]; then echo "bandwidth limit per host and direction: $(rate)"; fi
 }
 
-# ask_nodes: all at once; each answer in a file.
+# ask_nodes: queries all nodes in parallel and writes each reply to a file.
 ask_nodes() {
     local host
     for host in $(hosts); do role_of "$host" >"$STATE/hosts/$host/role" & done
@@ -33,7 +33,7 @@ role_of() {
     fi
 }
 
-# faults_of HOST CUTS: in words.
+# faults_of HOST CUTS: describes the network partitions that affect HOST.
 faults_of() {
     local from to both=() out=() in=()
     while read -r from to; do
@@ -47,7 +47,7 @@ faults_of() {
     done <<<"$2"
     {
         if [ ${#both[@]} -gt 0 ]; then echo "cut from ${both[*]}"; fi
-        if [ ${#out[@]} -gt 0 ]; then echo "does not reach ${out[*]}"; fi
-        if [ ${#in[@]} -gt 0 ]; then echo "does not hear ${in[*]}"; fi
+        if [ ${#out[@]} -gt 0 ]; then echo "cannot send to ${out[*]}"; fi
+        if [ ${#in[@]} -gt 0 ]; then echo "cannot receive from ${in[*]}"; fi
     } | paste -sd, | sed 's/,/, /g'
 }

@@ -44,11 +44,11 @@ fill_disk() {
     rm -rf --one-file-system "$root"
 }
 
-# configure_system ROOT PUBLIC-KEY: only what it takes to boot and log in. libvirt and AppArmor keep
+# configure_system ROOT PUBLIC-KEY: sets up only booting and login. libvirt and AppArmor keep
 # Debian's settings.
 configure_system() {
     local root=$1
-    sed -i '/^host_uuid_source/d' "$root/etc/libvirt/libvirtd.conf" # the lab's
+    sed -i '/^host_uuid_source/d' "$root/etc/libvirt/libvirtd.conf" # set by the lab's base layer
     echo 'LABEL=root / ext4 defaults 0 1' >"$root/etc/fstab"
     echo real-host >"$root/etc/hostname"
     printf '%s\n' '127.0.0.1 localhost' '127.0.1.1 real-host' >"$root/etc/hosts"

@@ -8,8 +8,8 @@ readonly BOOT_SECONDS=3600 # a boot takes two minutes of CPU time, and the machi
 #
 # The CPU is emulated with AMD's virtualization extensions, so the host has a working KVM on any machine.
 # A Linux guest on that KVM panics if it uses XSAVE, so the CPU has neither XSAVE nor what depends on it.
-# With -icount the host's clock counts instructions: no timeout inside expires because this machine is
-# busy. In return that clock falls behind.
+# With -icount, the host's clock counts instructions, so no timeout inside the host expires because this machine
+# is busy. The drawback is that the host's clock falls behind.
 start_qemu() {
     local disk
     disk=$(layer disk "$RELEASE")
@@ -31,7 +31,7 @@ start_qemu() {
     write_ssh_config "$disk/key"
 }
 
-# The process id alone could be another program's by now, after a reboot of this machine.
+# Also check the working directory: after a reboot of this machine, the PID may belong to another program.
 is_running() {
     [ -f "$STATE/pid" ] && [ "/proc/$(<"$STATE/pid")/cwd" -ef "$STATE" ]
 }
@@ -42,7 +42,7 @@ need_running() {
     fail "the real host's QEMU is not running" "scripts/real-host up"
 }
 
-# write_ssh_config KEY: the kernel has chosen a free port for QEMU.
+# write_ssh_config KEY: finds the free port that the kernel assigned to QEMU, and writes ssh_config.
 write_ssh_config() {
     local port=
     until [ -n "$port" ]; do
@@ -78,7 +78,7 @@ resume() {
     done
 }
 
-# run_ssh ARGUMENT...: with relative paths, because the path of a Unix socket has 107 bytes at most.
+# run_ssh ARGUMENT...: uses relative paths, because a Unix socket path is limited to 107 bytes.
 run_ssh() {
     (cd "$STATE" && exec ssh -F ssh_config "$@")
 }
@@ -105,7 +105,7 @@ disconnect() {
     rm -f "$STATE/ssh"
 }
 
-# A failed unit is for the tests to judge.
+# A failed unit is not an error here. The tests check for failed units.
 await_boot() {
     connect
     on_host 'systemctl is-system-running --wait || systemctl --failed'
