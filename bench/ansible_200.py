@@ -65,7 +65,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         },
         targets=tuple(
             Target(
-                what=f"Ansible's processor time a VM, {side}, {which} run, over the peer's",
+                what=f"Ansible CPU time per VM, {side}, {which} run, relative to the baseline",
                 value=middle[f"{side}_{which}"] / middle[f"libvirt_{which}"],
                 op="<=",
                 target=most,
@@ -142,4 +142,4 @@ class _Race:
 
     def _check(self, side: str, made: set[str]) -> None:
         if made != set(self._names):
-            raise CannotMeasure(f"{side} made {len(made)} VMs, not {len(self._names)}")
+            raise CannotMeasure(f"{side} created {len(made)} VMs, not {len(self._names)}")

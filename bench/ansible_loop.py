@@ -63,7 +63,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 def _targets(who: str, figures: Mapping[str, float], target: float) -> Iterator[Target]:
     for key in ("cold", "unchanged"):
-        what = f"processor time of {who} for one item, {key}, milliseconds"
+        what = f"CPU time of {who} per item, {key}, milliseconds"
         yield Target(what=what, value=figures[key], op="<=", target=target)
 
 

@@ -38,5 +38,5 @@ def play(root: Path, task: Mapping[str, object] | None, **variables: str) -> flo
         _, status, resources = os.wait4(process.pid, 0)
     process.returncode = os.waitstatus_to_exitcode(status)
     if process.returncode != 0:
-        raise CannotMeasure(f"ansible-playbook ended with {process.returncode}: {log.read_text()}")
+        raise CannotMeasure(f"ansible-playbook exited with {process.returncode}: {log.read_text()}")
     return resources.ru_utime + resources.ru_stime

@@ -80,7 +80,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         results |= {f"{side}_{what}": value for side, value in median.items()}
         results |= {f"{side}_{what}_all": values for side, values in every.items()}
         ratio = median["ours"] / min(median[peer] for peer in PEERS)
-        words = f"{what} of ours over those of the better peer"
+        words = f"{what}, Blixard relative to the best other tool"
         targets.append(Target(what=words, value=ratio, op="<=", target=1.0))
     return Report(
         name="backup", runs=runs, versions=versions, results=results, targets=tuple(targets)
@@ -95,7 +95,7 @@ class _Race:
     ) -> None:
         self._client, self._mebibytes, self._progress = client, mebibytes, progress
         self._root, self._files = daemon.root, Layout(daemon.data_dir)
-        progress("making the disk")
+        progress("creating the disk")
         image = ROOT / ".cache" / "guest" / "tiny-debian.qcow2"
         image.parent.mkdir(parents=True, exist_ok=True)
         _said(str(ROOT / "scripts" / "guest-image"), str(image))
@@ -120,7 +120,7 @@ class _Race:
         script = f"disk={disk}; test -b $disk; for at in {places}; do {write}; done; sync"
         *_, last = self._client.exec_vm(NAME, ["sh", "-ec", script], timeout_seconds=900)
         if last.exit_code:
-            raise CannotMeasure(f"the guest could not write: it ended with {last.exit_code}")
+            raise CannotMeasure(f"the write in the guest failed with exit code {last.exit_code}")
         return self.round(("ours", *PEERS))
 
     def round(self, sides: tuple[str, ...]) -> dict[str, Taken]:

@@ -68,7 +68,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
     try:
         versions = {program: _version(program) for program in ("xz", "tar", "qemu-img")}
         with scratch_directory() as root:
-            progress("making the files")
+            progress("creating the files")
             make_disk(root / "disk.raw", mebibytes)
             _shell(root, _MAKE)
             sizes = {
@@ -91,7 +91,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
             ("seconds", blixard.seconds / baseline.seconds, TIME_RATIO_MAX),
             ("room", blixard.room_mib / baseline.room_mib, ROOM_RATIO_MAX),
         ):
-            words = f"{name}: {what} of ours over {what} by hand"
+            words = f"{name}: {what}, Blixard relative to the manual commands"
             targets.append(Target(what=words, value=ratio, op="<=", target=limit))
     return Report(
         name="convert", runs=runs, versions=versions, results=results, targets=tuple(targets)
@@ -135,8 +135,8 @@ def _rounds(root: Path, runs: int, progress: Progress) -> dict[tuple[str, str], 
                     taken.setdefault((case, "ours"), []).append(blixard)
                     taken.setdefault((case, "theirs"), []).append(baseline)
                     progress(
-                        f"round {number}, {case}: ours {blixard.seconds:.2f} s, "
-                        f"theirs {baseline.seconds:.2f} s"
+                        f"round {number}, {case}: Blixard {blixard.seconds:.2f} s, "
+                        f"baseline {baseline.seconds:.2f} s"
                     )
     finally:
         daemon.close()

@@ -95,7 +95,7 @@ def _backend() -> tuple[str, str]:
     except ImportError as error:
         return "fake", f"libvirt missing: {error}"
     except libvirt.libvirtError as error:
-        return "fake", f"libvirt does not answer: {error}"
+        return "fake", f"libvirt is unreachable: {error}"
     number = connection.getLibVersion()
     connection.close()
     return "libvirt", f"libvirt {number // 10**6}.{number // 1000 % 1000}.{number % 1000}"

@@ -31,7 +31,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
     debian_versions.make(directory, small=quick, progress=progress)
     results: dict[str, dict[str, dict[str, float]]] = {}
     for form in debian_versions.FORMATS:
-        progress(f"bringing the new version, {form}")
+        progress(f"transferring the new version, {form}")
         results[form] = _race(directory, form)
     return Report(
         name="delta",
@@ -48,7 +48,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         },
         targets=tuple(
             Target(
-                what=f"{form}: MB over the wire, beside the best of {', '.join(PEERS)}",
+                what=f"{form}: MB transferred, compared with the best of {', '.join(PEERS)}",
                 value=results[form]["blixard"]["mb"],
                 op="<=",
                 target=min(results[form][peer]["mb"] for peer in PEERS if peer in results[form]),
@@ -64,7 +64,7 @@ def _race(directory: Path, form: str) -> dict[str, dict[str, float]]:
         stdout=subprocess.PIPE, text=True, check=False,
     )  # fmt: skip
     if done.returncode:
-        raise CannotMeasure(f"the race with {form} images failed, see above")
+        raise CannotMeasure(f"the comparison with {form} images failed, see above")
     found: dict[str, dict[str, float]] = json.loads(done.stdout.splitlines()[-1])
     return found
 

@@ -39,7 +39,7 @@ class OnTheWire(Host):
 
         :raises BlixardError: always.
         """
-        raise BlixardError(Code.UNAVAILABLE, f"{peer} is reached over the wire alone")
+        raise BlixardError(Code.UNAVAILABLE, f"{peer} is reachable only over the shaped link")
 
 
 class Race:
@@ -203,7 +203,7 @@ def main(directory: str, form: str, *programs: str) -> None:
             try:
                 results[program] = ways[program]()
             except subprocess.TimeoutExpired:
-                print(f"{form}: {program} did not come to an end", file=sys.stderr)
+                print(f"{form}: {program} did not finish", file=sys.stderr)
                 continue
             print(f"{form}: {program} {results[program]}", file=sys.stderr)
     print(json.dumps(results))

@@ -62,7 +62,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
                     drain = empty(source, target)
                     sides[side] += [drain] if number else []
                     progress(
-                        f"round {number}, {side}: {drain.seconds:.2f} s, a guest stood still "
+                        f"round {number}, {side}: {drain.seconds:.2f} s, longest downtime "
                         f"{drain.still_seconds * 1000:.0f} ms, {drain.sent_bytes / MB:.1f} MB"
                     )
     except (AssertionError, OSError, BlixardError) as error:  # lab failures are AssertionErrors
@@ -141,9 +141,9 @@ def _report(rounds: int, versions: dict[str, str], sides: dict[str, list[Emptied
         return blixard / baseline
 
     wanted = {
-        "seconds over virsh's": ("seconds", SECONDS_RATIO_MAX),
-        "longest time that a guest stood still over virsh's": ("longest_still_ms", STILL_RATIO_MAX),
-        "bytes on the wire over virsh's": ("sent_mb", BYTES_RATIO_MAX),
+        "duration relative to virsh": ("seconds", SECONDS_RATIO_MAX),
+        "longest downtime relative to virsh": ("longest_still_ms", STILL_RATIO_MAX),
+        "bytes transferred relative to virsh": ("sent_mb", BYTES_RATIO_MAX),
     }
     targets = tuple(
         Target(what=what, value=ratio(figure), op="<=", target=most)

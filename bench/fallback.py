@@ -101,7 +101,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         taken = []
         for number in range(rounds):
             taken.append(asyncio.run(_measure(preferred, breaks)))
-            progress(f"{name}, round {number}: first {taken[-1][0]:.2f} ms more")
+            progress(f"{name}, round {number}: {taken[-1][0]:.2f} ms added to the first call")
         first, tenth = (statistics.median(column) for column in zip(*taken, strict=True))
         results |= {f"{name}_first_added_ms": first, f"{name}_tenth_added_ms": tenth}
         targets += [

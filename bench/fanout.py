@@ -74,15 +74,17 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = tuple(CASES))
     for name in cases:
         case = CASES[name]
         ratio, copies = _measure(sides.blixard, case, size)
-        progress(f"{name}: ours {ratio:.3f}, {copies:.3f} copies from the origin")
+        progress(f"{name}: Blixard {ratio:.3f}, {copies:.3f} copies from the origin")
         results |= {f"{name}_ours": ratio, f"{name}_ours_copies_from_origin": copies}
         targets.append(
-            Target(what=f"time of {name}, to the ideal", value=ratio, op="<=", target=case.target)
+            Target(
+                what=f"time of {name}, relative to ideal", value=ratio, op="<=", target=case.target
+            )
         )
         if case.sick:
             continue
         if not (case.slow or case.late):
-            what = f"copies that leave the origin, {name} receivers"
+            what = f"image copies uploaded by the origin, {name} receivers"
             targets.append(Target(what=what, value=copies, op="<=", target=1.05))
         for other, side in OTHERS.items():
             try:

@@ -261,7 +261,7 @@ def _wait_for(mark: Path) -> None:
     end = time.monotonic() + PATIENCE_SECONDS
     while not mark.exists():
         if time.monotonic() > end:
-            raise CannotMeasure(f"{mark.name} was never made")
+            raise CannotMeasure(f"{mark.name} was never created")
         time.sleep(0.05)
 
 

@@ -80,7 +80,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         },
         targets=(
             Target(
-                what="import by path: seconds of ours over seconds of cp, sync and openssl",
+                what="import by path: duration relative to cp, sync and openssl",
                 value=statistics.median(path) / baseline,
                 op="<=",
                 target=RATIO_MAX,
@@ -155,7 +155,7 @@ async def _measure(daemon: DaemonProcess, source: Path, runs: int, progress: Pro
             path, sent = rounds.path[-1], rounds.upload[-1]
             progress(
                 f"round {number}: by path {path.seconds:.2f} s, by upload {sent.seconds:.2f} s, "
-                f"theirs {rounds.coreutils[-1]:.2f} s"
+                f"baseline {rounds.coreutils[-1]:.2f} s"
             )
     return rounds
 

@@ -31,7 +31,7 @@ from tests.support.daemon import ROOT, DaemonFailed, DaemonProcess, scratch_dire
 
 RATIO_MAX = 1.2
 SOURCES = {"plugin": "blixard.yml", "static": "static.yml", "names_only": "names.yml"}
-CLOCKS = {"seconds": "elapsed time", "cpu_seconds": "processor time"}
+CLOCKS = {"seconds": "elapsed time", "cpu_seconds": "CPU time"}
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
@@ -58,7 +58,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         },
         targets=tuple(
             Target(
-                what=f"{words}, plugin over static file",
+                what=f"{words}, plugin relative to a static file",
                 value=middle[f"plugin_{clock}"] / middle[f"static_{clock}"],
                 op="<=",
                 target=RATIO_MAX,
@@ -90,7 +90,7 @@ def _measure(
         printed = _list(daemon.root / SOURCES[side])
         spent[f"{side}_seconds"].append(time.perf_counter() - began)
         spent[f"{side}_cpu_seconds"].append(_cpu_seconds(daemon) - used)
-        progress(f"{side}: {spent[f'{side}_cpu_seconds'][-1]:.1f} s of a processor")
+        progress(f"{side}: {spent[f'{side}_cpu_seconds'][-1]:.1f} s of CPU time")
         # Ansible wraps strings from a plugin to mark them as unsafe for templating.
         plain = json.loads(printed, object_hook=lambda entry: entry.get("__ansible_unsafe", entry))
         return dict(plain["_meta"]["hostvars"])

@@ -73,7 +73,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         results=results,
         targets=tuple(
             Target(
-                what=f"one image to {whom}, verified and on disk: times the rate of {what}",
+                what=f"one image to {whom}, verified and on disk: throughput relative to {what}",
                 value=seconds[way] / seconds[variant],
                 op=">=",
                 target=target,

@@ -49,7 +49,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         results=results,
         targets=(
             Target(
-                what="rate with our congestion control to that with cubic",
+                what="throughput with Blixard's congestion control, relative to CUBIC",
                 value=median(rates["bbr"]) / median(rates["cubic"]),
                 op=">=",
                 target=GAIN_MIN,

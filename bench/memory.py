@@ -27,7 +27,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
     size_bytes = GB if quick else 20 * GB
     with scratch_directory() as root:
         source = root / "sparse.raw"
-        progress(f"making an image of {size_bytes / GB:.0f} GB")
+        progress(f"creating an image of {size_bytes / GB:.0f} GB")
         make_sparse(source, size_bytes)
         try:
             figures = asyncio.run(_measure(root, source, progress))
@@ -39,7 +39,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         results={"image_gb": size_bytes / GB, **figures},
         targets=tuple(
             Target(
-                what=f"the {who} mover's peak memory, RSS in MiB",
+                what=f"peak memory of the {who} transfer process, RSS in MiB",
                 value=figures[f"{who}_peak_rss_mib"],
                 op="<=",
                 target=PEAK_MIB_MAX,
@@ -64,11 +64,11 @@ async def _measure(root: Path, source: Path, progress: Progress) -> dict[str, fl
     try:
         for host in (giving, fetching):
             await host.store.open()
-        progress("importing it")
+        progress("importing the image")
         with source.open("rb") as file:
             image = await giving.store.import_fd(file.fileno())
         source.unlink()
-        progress("fetching it")
+        progress("fetching the image")
         begun = time.perf_counter()
         await _fetch(fetching, image, giving.peer.name)
         return {

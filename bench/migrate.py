@@ -57,8 +57,8 @@ def _measure(
     def told(number: int, place: int, move: Move) -> None:
         moves[place].append(move)
         progress(
-            f"{case}, round {number}, {('ours', 'virsh')[place]}: {move.seconds:.2f} s, "
-            f"stood still {move.still_seconds * 1000:.0f} ms, {move.sent_bytes / MB:.1f} MB"
+            f"{case}, round {number}, {('Blixard', 'virsh')[place]}: {move.seconds:.2f} s, "
+            f"downtime {move.still_seconds * 1000:.0f} ms, {move.sent_bytes / MB:.1f} MB"
         )
 
     with ExitStack() as made:
@@ -82,11 +82,13 @@ def _measure(
         "copy_storage_all_mb": whole / MB,
     }
     targets = [
-        Target(what=f"{case}: seconds over virsh's", value=seconds, op="<=", target=RATIO_MAX),
-        Target(what=f"{case}: downtime over virsh's", value=still, op="<=", target=RATIO_MAX),
+        Target(
+            what=f"{case}: duration relative to virsh", value=seconds, op="<=", target=RATIO_MAX
+        ),
+        Target(what=f"{case}: downtime relative to virsh", value=still, op="<=", target=RATIO_MAX),
     ]
     if case == "small":  # the other guest's dirtied pages are sent again
-        what = "small: bytes on the wire over those of overlay and memory"
+        what = "small: bytes transferred relative to the size of overlay and memory"
         targets.append(Target(what=what, value=sent / least, op="<=", target=BYTES_RATIO_MAX))
     return {f"{case}_{name}": value for name, value in figures.items()}, targets
 

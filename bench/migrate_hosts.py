@@ -77,7 +77,7 @@ def two_hosts(progress: Progress, image_mb: int) -> Iterator[Hosts]:
     lab = Lab(f"bench-{os.getpid()}")
     with TemporaryDirectory() as directory:
         try:
-            progress("making two hosts")
+            progress("creating two hosts")
             lab("up", "--hosts", str(len(NAMES)))
             with Hosts(lab, Path(directory)) as hosts:
                 progress(f"uploading an image of {image_mb} MB")

@@ -79,10 +79,10 @@ class Ours:
                 seen.setdefault(update.state, time.perf_counter())
                 operation = update
         if operation.state is not OperationState.COMPLETED:
-            raise TimeoutError(f"VM {self.name} did not move: {operation.message}")
+            raise TimeoutError(f"VM {self.name} was not migrated: {operation.message}")
         ready = min(at for state, at in seen.items() if state is not OperationState.PREPARING)
         self.host = target
-        _until(lambda: not source.path(self.directory).exists(), f"{source.name} has tidied up")
+        _until(lambda: not source.path(self.directory).exists(), f"{source.name} has cleaned up")
         return Move(
             seconds=seen[OperationState.COMPLETED] - ready,
             still_seconds=still()[0],
@@ -202,7 +202,7 @@ def watching(
         looks.join(WAIT_SECONDS)
         last = [os.fstat(file).st_mtime for file in files]
         if missing := set(directories) - set(first):
-            raise TimeoutError(f"guests do not go on at {target.name}: {', '.join(missing)}")
+            raise TimeoutError(f"guests did not resume on {target.name}: {', '.join(missing)}")
     finally:
         over.set()
         for file in files:
@@ -219,5 +219,5 @@ def _until(holds: Callable[[], bool], what: str) -> None:
     deadline = time.monotonic() + WAIT_SECONDS
     while not holds():
         if time.monotonic() > deadline:
-            raise TimeoutError(f"not in {WAIT_SECONDS:g} s: {what}")
+            raise TimeoutError(f"timed out after {WAIT_SECONDS:g} s waiting until {what}")
         time.sleep(0.05)

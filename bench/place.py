@@ -53,7 +53,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         },
         targets=tuple(
             Target(
-                what=f"processor time of a placement ({name}), share of a commit's",
+                what=f"CPU time of a placement ({name}), relative to a commit",
                 value=medians[name] / medians["commit"],
                 op="<",
                 target=1.0,
@@ -70,7 +70,7 @@ async def _measure(count: int, progress: Progress) -> dict[str, list[float]]:
         node = InProcessNode(root)
         await node.start(serve=False)
         await node.stop()
-        progress(f"making a state of {NODES} nodes and {VMS} VMs")
+        progress(f"creating a cluster state with {NODES} nodes and {VMS} VMs")
         change_state(root / "raft", _filled)
         await node.start(serve=False)
         try:

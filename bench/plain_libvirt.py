@@ -38,7 +38,7 @@ class PlainLibvirt:
         try:
             self._connect = self._libvirt.open(URI)
         except self._libvirt.libvirtError as error:
-            raise CannotMeasure(f"libvirt does not answer at {URI}: {error}") from error
+            raise CannotMeasure(f"libvirt is unreachable at {URI}: {error}") from error
         if shutil.which("qemu-img") is None:
             raise CannotMeasure("there is no qemu-img: install qemu-utils")
         self.base = base

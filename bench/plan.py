@@ -45,7 +45,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         },
         targets=(
             Target(
-                what="processor time of one node's planner, share of a core",
+                what="CPU time of one node's planner, as a fraction of a core",
                 value=median(shares),
                 op="<=",
                 target=SHARE_MAX,
@@ -86,7 +86,7 @@ def _cpu_seconds(seed: int) -> float:
         contacts.due(now)
         if not planner.missing:
             return time.process_time() - spent
-    raise AssertionError("the planner leaves pieces out")
+    raise AssertionError("the planner omitted some pieces")
 
 
 def _news(count: int, nodes: list[str], draw: random.Random) -> list[list[list[int]]]:

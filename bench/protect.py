@@ -80,14 +80,16 @@ def _wire(hosts: Hosts, ours: Protected, rounds: int, progress: Progress) -> Mea
         ours.write(CHANGED_MIB)
         changed.append(renewal())
         unchanged.append(renewal())
-        progress(f"wire, round {number}: {changed[-1][0]} bytes, then {unchanged[-1][0]}")
+        progress(
+            f"bytes transferred, round {number}: {changed[-1][0]} bytes, then {unchanged[-1][0]}"
+        )
     sent = statistics.median(count for count, _ in changed)
     figures: dict[str, object] = {
         "wire_bytes_median": sent,
         "wire_seconds_median": statistics.median(seconds for _, seconds in changed),
         "unchanged_bytes_median": statistics.median(count for count, _ in unchanged),
     }
-    what = f"bytes on the wire over {CHANGED_MIB} MiB of changes"
+    what = f"bytes transferred relative to {CHANGED_MIB} MiB of changes"
     return figures, Target(
         what=what, value=sent / (CHANGED_MIB * MIB), op="<=", target=WIRE_RATIO_MAX
     )
@@ -111,7 +113,7 @@ def _rate(ours: Protected, plain: Plain, rounds: int, part: int, progress: Progr
     figures |= {f"rate_{side}_mib_per_second_all": all_ for side, all_ in rates.items()}
     # Compare measurements adjacent in time, which saw similar machine load.
     ratios = [mine / other for mine, other in zip(rates["with"], rates["without"], strict=True)]
-    what = "the guest's write rate with copies over that without"
+    what = "guest write throughput with replication, relative to none"
     return figures, Target(
         what=what, value=statistics.median(ratios), op=">=", target=RATE_RATIO_MIN
     )
@@ -129,7 +131,7 @@ def _stall(ours: Protected, plain: Plain, rounds: int, progress: Progress) -> Me
     medians = {side: statistics.median(all_) for side, all_ in stalls.items()}
     figures: dict[str, object] = {f"stall_{side}_ms_median": ms for side, ms in medians.items()}
     figures |= {f"stall_{side}_ms_all": all_ for side, all_ in stalls.items()}
-    what = "the guest's longest stall over that of virsh backup-begin"
+    what = "longest guest stall relative to virsh backup-begin"
     return figures, Target(
         what=what, value=medians["ours"] / medians["virsh"], op="<=", target=STALL_RATIO_MAX
     )

@@ -115,7 +115,7 @@ class Protected(_Guest):
         self.set_interval(self._long)
         while (seen := self.client.vm(self.name).status.protection) and seen.taken_at_ms < now_ms:
             if time.monotonic() > until:
-                raise CannotMeasure(f"the copy is not renewed: {seen.message}")
+                raise CannotMeasure(f"the replica is not being updated: {seen.message}")
             time.sleep(_LOOK_SECONDS)
 
 

@@ -54,13 +54,13 @@ def run(*, quick: bool, progress: Progress) -> Report:
         results=results,
         targets=(
             Target(
-                what="processor time a GB at 1452 bytes, both unpaced, ours to aioquic's layer",
+                what="CPU time per GB at 1452 bytes, both unpaced, relative to aioquic's layer",
                 value=cpu["ours_unpaced"] / cpu["aioquic_unpaced"],
                 op="<=",
                 target=CPU_SHARE_MAX,
             ),
             Target(
-                what="processor time a GB at 1452 bytes, both paced, ours to aioquic's layer",
+                what="CPU time per GB at 1452 bytes, both paced, relative to aioquic's layer",
                 value=cpu["ours_paced"] / cpu["aioquic_paced"],
                 op="<=",
                 target=CPU_SHARE_MAX,

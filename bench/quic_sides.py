@@ -135,7 +135,7 @@ class _Sink:
         pass
 
     def broken(self, code: int) -> None:
-        raise CannotMeasure(f"a stream broke with code {code}")
+        raise CannotMeasure(f"a stream failed with code {code}")
 
 
 class _Source:
@@ -152,7 +152,7 @@ class _Source:
         self.room.set()
 
     def broken(self, code: int) -> None:
-        raise CannotMeasure(f"a stream broke with code {code}")
+        raise CannotMeasure(f"a stream failed with code {code}")
 
 
 async def _receive(transfer: Transfer, credentials: NodeCredentials, told: Pipe) -> None:

@@ -55,7 +55,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         results=results,
         targets=tuple(
             Target(
-                what=f"commands a second, {kind} a call, {outstanding} outstanding: over etcd's",
+                what=f"commands/s, {kind} per call, {outstanding} outstanding, relative to etcd",
                 value=_ratio(
                     loads[f"raft_{kind}_{outstanding}"], loads[f"etcd_{kind}_{outstanding}"]
                 ),

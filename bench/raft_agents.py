@@ -84,7 +84,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
                 op="<=",
                 target=SEEN_SECONDS_MAX,
             ),
-            Target(what="the leader still leads", value=float(leads), op=">=", target=1),
+            Target(what="the leader is unchanged", value=float(leads), op=">=", target=1),
         ),
     )
 
@@ -100,7 +100,7 @@ async def _measure(
         put = channel.unary_unary(PUT)
         await put(_key(0))
         await _all_have(agents, _key(0))
-        progress(f"{AGENTS} agents follow member {leader}, which leads")
+        progress(f"{AGENTS} agents follow the leader, member {leader}")
         acknowledged = {}
         for number in range(1, changes + 1):
             await put(_key(number))

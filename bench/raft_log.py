@@ -120,7 +120,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         },
         targets=tuple(
             Target(
-                what=f"records a second at batches of {batch}: our file over SQLite FULL",
+                what=f"records/s in batches of {batch}: Blixard's log relative to SQLite FULL",
                 value=sides["file"]["ratio"],
                 op=">=",
                 target=RATIO_MIN,
@@ -170,9 +170,7 @@ def _compare(
     summary = ", ".join(
         f"{side} {kinds['records_per_second']:.0f}" for side, kinds in figures.items()
     )
-    progress(
-        f"batches of {batch}: records a second: {summary}; ratio {figures['file']['ratio']:.2f}"
-    )
+    progress(f"batches of {batch}: records/s: {summary}; ratio {figures['file']['ratio']:.2f}")
     return figures
 
 

@@ -48,7 +48,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         results={"vms": vms, "followers": FOLLOWERS, **results},
         targets=(
             Target(
-                what=f"memory of the daemon that uses most, with {vms} VMs, MiB",
+                what=f"highest memory use of any daemon, with {vms} VMs, MiB",
                 value=results["memory_mib_max"],
                 op="<=",
                 target=MEMORY_MIB_MAX,
@@ -78,7 +78,7 @@ async def _measure(root: Path, vms: int, changes: int, progress: Progress) -> di
         started = time.perf_counter()
         results["start_seconds"] = started - begun
         results["start_cpu_seconds"] = usage(founder.pid).cpu_seconds
-        progress(f"a start with it: {results['start_seconds']:.2f} s")
+        progress(f"start from the snapshot: {results['start_seconds']:.2f} s")
 
     async with Cluster(root, founded=fill) as cluster:
         results["two_joins_seconds"] = time.perf_counter() - started
@@ -116,7 +116,7 @@ async def _changes(cluster: Cluster, root: Path, changes: int, progress: Progres
                 accepted = time.perf_counter()
             seen += [max(0.0, task.result() - accepted) for task in waiting]
             progress(
-                f"change {number + 1}: the last one saw it after {max(seen[-FOLLOWERS:]):.3f} s"
+                f"change {number + 1}: the last client saw it after {max(seen[-FOLLOWERS:]):.3f} s"
             )
     return seen
 

@@ -32,7 +32,7 @@ REST_SECONDS = 0.01
 def run(*, quick: bool, progress: Progress) -> Report:
     """Run the benchmark."""
     if not has(COMMIT):
-        raise CannotMeasure("version 0.5.0 is not in the history here: git fetch --unshallow")
+        raise CannotMeasure("version 0.5.0 is not in this clone's history: git fetch --unshallow")
     rounds = 3 if quick else 20
     with ExitStack() as stack:
         old = program_of(COMMIT, stack.enter_context(scratch_directory()) / "old")
@@ -57,7 +57,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         },
         targets=(
             Target(
-                what="processor time of a call to that of 0.5.0, geometric mean of all kinds",
+                what="CPU time per call relative to 0.5.0, geometric mean of all kinds",
                 value=geometric_mean(ratios.values()),
                 op="<=",
                 target=1.0,

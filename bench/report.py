@@ -36,7 +36,7 @@ class Target:
 
     def __post_init__(self) -> None:
         if self.op not in _HOLDS:
-            raise ValueError(f"{self.op!r} is no comparison: use {', '.join(_HOLDS)}")
+            raise ValueError(f"{self.op!r} is not a comparison operator: use {', '.join(_HOLDS)}")
 
     @property
     def holds(self) -> bool:

@@ -43,13 +43,13 @@ def run(*, quick: bool, progress: Progress) -> Report:
         results=results,
         targets=(
             Target(
-                what="p50 of one call over QUIC, as a share of gRPC's",
+                what="p50 of one call over QUIC, relative to gRPC",
                 value=loads["quic_1"].p50_ms / loads["grpc_1"].p50_ms,
                 op="<=",
                 target=1.0,
             ),
             Target(
-                what="calls a second over QUIC with 64 outstanding, as a multiple of gRPC's",
+                what="calls per second over QUIC with 64 outstanding, relative to gRPC",
                 value=loads["quic_64"].per_second / loads["grpc_64"].per_second,
                 op=">=",
                 target=RATE_MIN,

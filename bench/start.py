@@ -68,7 +68,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         },
         targets=(
             Target(
-                what="seconds to the prompt on a node without the image, over scp's and virsh's",
+                what="time to the prompt on a node without the image, relative to scp and virsh",
                 value=ours_seconds / theirs_seconds,
                 op="<=",
                 target=RATIO_MAX,
@@ -79,7 +79,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 def _image(path: Path, data_mib: int, progress: Progress) -> Path:
     """Build the guest's disk, with random data after its partitions."""
-    progress("making the guest's image")
+    progress("building the guest's image")
     subprocess.run([ROOT / "scripts" / "guest-image", GUEST], check=True, capture_output=True)
     subprocess.run(["qemu-img", "convert", "-O", "raw", GUEST, path], check=True)
     with path.open("ab") as file:
@@ -110,7 +110,7 @@ async def _measure(
                 )
                 copied, booted = baseline[-1]
                 progress(
-                    f"round {number}: ours {blixard[-1]:.2f} s; "
+                    f"round {number}: Blixard {blixard[-1]:.2f} s; "
                     f"scp {copied:.2f} s and {booted:.2f} s to the prompt"
                 )
     return blixard, baseline

@@ -56,7 +56,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
             "errors": dict(errors),
             **carried,
         },
-        targets=(Target(what="operations that failed", value=failed, op="<=", target=0),),
+        targets=(Target(what="failed operations", value=failed, op="<=", target=0),),
     )
 
 

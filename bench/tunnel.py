@@ -53,7 +53,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         results=results,
         targets=(
             Target(
-                what="what a tunnel carries: times the rate of an image over a lane",
+                what="tunnel throughput relative to an image transfer over a data channel",
                 value=seconds[LANE] / seconds[TUNNEL],
                 op=">=",
                 target=1.0,

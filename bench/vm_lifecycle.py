@@ -82,13 +82,13 @@ def run(*, quick: bool, progress: Progress) -> Report:
         },
         targets=(
             Target(
-                what="one VM: seconds of ours over seconds of libvirt-python and qemu-img",
+                what="one VM: duration relative to libvirt-python and qemu-img",
                 value=single.ratio(),
                 op="<=",
                 target=ONE_RATIO_MAX,
             ),
             Target(
-                what=f"{many} VMs at once: seconds of ours over seconds of theirs",
+                what=f"{many} VMs at once: duration relative to the baseline",
                 value=crowd.ratio(),
                 op="<=",
                 target=MANY_RATIO_MAX,
@@ -164,7 +164,8 @@ async def _compare(
             pairs.theirs.append(await asyncio.to_thread(_theirs, peer, names))
             blixard, baseline = pairs.ours[-1].total, pairs.theirs[-1].total
             progress(
-                f"{count} at once, round {number}: ours {blixard:.3f} s, theirs {baseline:.3f} s"
+                f"{count} at once, round {number}: "
+                f"Blixard {blixard:.3f} s, baseline {baseline:.3f} s"
             )
     return pairs, cpu_seconds
 
