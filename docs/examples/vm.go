@@ -89,13 +89,13 @@ func main() {
 	}
 
 	// The generated functions block until a stream ends, so wait for console output first and then read it.
-	speaks := api.NewWaitVmRequest("web1", []api.WaitCondition{api.WAITCONDITION_CONSOLE})
-	speaks.SetConsoleText(" ")
-	speaks.SetTimeoutSeconds(300)
-	ok(vms.WaitVm(ctx).WaitVmRequest(*speaks).Execute())
+	hasOutput := api.NewWaitVmRequest("web1", []api.WaitCondition{api.WAITCONDITION_CONSOLE})
+	hasOutput.SetConsoleText(" ")
+	hasOutput.SetTimeoutSeconds(300)
+	ok(vms.WaitVm(ctx).WaitVmRequest(*hasOutput).Execute())
 	read := api.NewReadVmConsoleRequest("web1")
 	if last[api.ConsoleChunk](ok(vms.ReadVmConsole(ctx).ReadVmConsoleRequest(*read).Execute())).Data != "" {
-		fmt.Println("its console speaks")
+		fmt.Println("the console has output")
 	}
 
 	ok(vms.StopVm(ctx).StopVmRequest(*api.NewStopVmRequest("web1")).Execute())
@@ -106,7 +106,7 @@ func main() {
 	_, _, err = vms.GetVmStatus(ctx).GetVmStatusRequest(*api.NewGetVmStatusRequest("web1")).Execute()
 	var refused *api.GenericOpenAPIError
 	if errors.As(err, &refused) {
-		said := refused.Model().(api.ErrorReply).Error
-		fmt.Printf("%s, %s: %s\n", said.Code, said.Field, said.Message)
+		apiError := refused.Model().(api.ErrorReply).Error
+		fmt.Printf("%s, %s: %s\n", apiError.Code, apiError.Field, apiError.Message)
 	}
 }

@@ -55,7 +55,7 @@ for vm in vms.list_vms().vms:
 follow = api.ReadVmConsoleRequest(name="web1", follow=True)
 with vms.read_vm_console_without_preload_content(follow) as stream:
     next(item for item in items(stream) if item["data"])
-print("its console speaks")
+print("the console has output")
 
 vms.stop_vm(api.StopVmRequest(name="web1"))
 wait.conditions = [api.WaitCondition.STOPPED]

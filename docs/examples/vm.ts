@@ -80,7 +80,7 @@ const following = await client.POST("/v1/VmService/ReadVmConsole", {
 for await (const chunk of items<Schemas["ConsoleChunk"]>(ok(following))) {
   if (chunk.data) break;
 }
-console.log("its console speaks");
+console.log("the console has output");
 
 ok(await client.POST("/v1/VmService/StopVm", { body: { name: "web1" } }));
 console.log("web1", (await wait("stopped")).vm?.status.state);

@@ -76,7 +76,7 @@ for vm in call(list_vms).vms:
 follow = models.ReadVmConsoleRequest(name="web1", follow=True).to_dict()
 with client.get_httpx_client().stream("POST", "/v1/VmService/ReadVmConsole", json=follow) as stream:
     next(item for item in items(stream.iter_lines()) if item["data"])
-print("its console speaks")
+print("the console has output")
 
 call(stop_vm, body=models.StopVmRequest(name="web1"))
 print("web1", wait(models.WaitCondition.STOPPED).vm.status.state)

@@ -1,6 +1,6 @@
 ---
 # Verifies with the hosts' own tools, without querying Blixard.
-- name: Look at the hosts
+- name: Verify the hosts
   hosts: blixard
   gather_facts: false
   tasks:
@@ -18,7 +18,7 @@
       changed_when: false
       failed_when: listening.stdout | length == 0
 
-    - name: See that libvirt runs guests with QEMU
+    - name: Check that libvirt runs guests with QEMU
       ansible.builtin.command:
         argv: [virsh, --connect, qemu:///system, domcapabilities]
       changed_when: false
@@ -39,7 +39,7 @@
       loop: "{{ groups.blixard }}"
       changed_when: false
 
-    - name: See that no enrolment token was left
+    - name: Check that no enrolment token was left
       ansible.builtin.command:
         argv: "{{ item }}"
       loop:

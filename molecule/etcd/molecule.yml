@@ -9,7 +9,7 @@ ansible:
     LAB_OPTIONS: --bare --with-libvirt --release trixie,bookworm
     BLIXARD_ENDPOINT: ssh://node1,ssh://node2,ssh://node3
     PATH: ${MOLECULE_PROJECT_DIRECTORY}/molecule/shared/bin:${PATH}
-    ANSIBLE_INVENTORY_PLUGIN_SCRIPT_STDERR: "false" # before create and after destroy there is no lab
+    ANSIBLE_INVENTORY_PLUGIN_SCRIPT_STDERR: "false" # the lab does not exist before create or after destroy
     ANSIBLE_PIPELINING: "true"
   cfg:
     defaults:

@@ -3,7 +3,7 @@
   hosts: node1,node2
   gather_facts: false
   tasks:
-    - name: Ask for it
+    - name: Request a reboot
       ansible.builtin.import_tasks: ../shared/tasks/ask_for_reboot.yml
 
 - name: Run the rolling reboot
@@ -13,5 +13,5 @@
   hosts: node1,node2
   gather_facts: false
   tasks:
-    - name: See that each was rebooted
+    - name: Check that each was rebooted
       ansible.builtin.import_tasks: ../shared/tasks/rebooted.yml

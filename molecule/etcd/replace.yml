@@ -8,12 +8,12 @@
   hosts: blixard
   gather_facts: false
   tasks:
-    - name: See that two members are left
+    - name: Check that two members are left
       ansible.builtin.import_tasks: tasks/members.yml
       vars:
         members: [node1, node2]
 
-    - name: See that the removed host has no keys for etcd
+    - name: Check that the removed host has no keys for etcd
       ansible.builtin.stat:
         path: /etc/blixard/etcd
       register: files
@@ -24,11 +24,11 @@
   vars:
     blixard_etcd_hosts: [node4]
 
-- name: Look at the hosts
+- name: Verify the hosts
   hosts: blixard
   gather_facts: false
   tasks:
-    - name: See that there are three members again
+    - name: Check that there are three members again
       ansible.builtin.import_tasks: tasks/members.yml
       vars:
         members: [node1, node2, node4]

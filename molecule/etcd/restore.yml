@@ -40,11 +40,11 @@
     blixard_etcd_restore_host: node2
     blixard_etcd_restore_file: "{{ hostvars.node2.backups.stdout_lines | max }}"
 
-- name: Look at the hosts
+- name: Verify the hosts
   hosts: blixard
   gather_facts: false
   tasks:
-    - name: See that the members are the same
+    - name: Check that the members are the same
       ansible.builtin.import_tasks: tasks/members.yml
       vars:
         members: [node1, node2, node4]
@@ -57,7 +57,7 @@
       failed_when: later.rc != 0 or later.stdout | length > 0
       when: inventory_hostname != 'node3'
 
-    - name: See that each daemon knows the earlier volume, and not the later token
+    - name: Check that each daemon knows the earlier volume, and not the later token
       ansible.builtin.command:
         argv: [blixard, "{{ item.noun }}", list, --output, json]
       loop:

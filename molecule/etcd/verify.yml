@@ -1,5 +1,5 @@
 ---
-- name: Look at etcd
+- name: Verify etcd
   hosts: node1,node2,node3
   gather_facts: false
   tasks:
@@ -8,7 +8,7 @@
       vars:
         members: [node1, node2, node3]
 
-    - name: See that it has the cluster's log, and a live key of this host's daemon
+    - name: Check that etcd has the cluster's log and the liveness key of this host's daemon
       ansible.builtin.command:
         argv: "{{ etcdctl + as_client + ['get', '--prefix', '--keys-only', '/blixard/'] }}"
       register: found
@@ -16,7 +16,7 @@
       failed_when: >-
         '/blixard/log/' not in found.stdout or '/blixard/live/nodes/' ~ inventory_hostname not in found.stdout
 
-    - name: See that the daemon keeps no log of its own
+    - name: Check that the daemon keeps no log of its own
       ansible.builtin.stat:
         path: /var/lib/blixard/raft
       register: own
@@ -47,18 +47,18 @@
         argv: [journalctl, --quiet, --unit, etcd.service, --grep, 'auto-compaction-retention":"1h0m0s']
       changed_when: false
 
-    - name: See that only their owners can read the keys
+    - name: Check that only their owners can read the keys
       ansible.builtin.command:
         argv: [find, /etc/blixard/etcd, -name, "*.key", -perm, "600"]
       register: private
       changed_when: false
       failed_when: private.stdout_lines | length != 3
 
-    - name: See that no key or token is in the journal, and no token in a file
+    - name: Check that no key or token is in the journal, and no token in a file
       ansible.builtin.command:
         argv: "{{ item }}"
       loop:
-        - [journalctl, --quiet, --grep, "PRIVATE[ ]KEY|{{ token }}"] # the brackets keep the pattern from matching this task
+        - [journalctl, --quiet, --grep, "PRIVATE[ ]KEY|{{ token }}"] # [ ] avoids matching this task
         - [grep, -rahsoE, "{{ token }}", /etc, /root, /run/systemd/system]
       loop_control:
         label: "{{ item[0] }}"

@@ -9,7 +9,7 @@
         original: "{{ scratch }}/second.qcow2"
         holders: [node3]
 
-    - name: Look at the guests
+    - name: Inspect the guests
       ansible.builtin.import_tasks: ../shared/tasks/look.yml
 
     - name: Check that a guest has booted from the second version

@@ -3,7 +3,7 @@
   hosts: blixard
   gather_facts: false
   tasks:
-    - name: See that each host has the image
+    - name: Check that each host has the image
       ansible.builtin.import_tasks: tasks/copies.yml
       vars:
         original: "{{ guest_image }}"

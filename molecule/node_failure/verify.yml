@@ -1,9 +1,9 @@
 ---
-- name: Look at the hosts
+- name: Verify the hosts
   hosts: blixard
   gather_facts: false
   tasks:
-    - name: Look at the guests
+    - name: Inspect the guests
       ansible.builtin.import_tasks: ../shared/tasks/look.yml
 
     - name: Check that web1 has rebooted on its host and the other guests kept running
@@ -16,7 +16,7 @@
         quiet: true
       run_once: true
 
-    - name: See that systemd runs the daemon
+    - name: Check that systemd runs the daemon
       ansible.builtin.command:
         argv: [systemctl, is-active, blixardd.service]
       changed_when: false

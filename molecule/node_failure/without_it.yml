@@ -3,7 +3,7 @@
   hosts: node2,node3
   gather_facts: false
   tasks:
-    - name: Look at the guests
+    - name: Inspect the guests
       ansible.builtin.import_tasks: ../shared/tasks/look.yml
 
     - name: Check that web2 kept running, web3 has booted, and no host has started web1

@@ -12,5 +12,5 @@
   hosts: blixard
   gather_facts: false
   tasks:
-    - name: Ask for it
+    - name: Request a reboot
       ansible.builtin.import_tasks: ../shared/tasks/ask_for_reboot.yml

@@ -1,12 +1,12 @@
 ---
-- name: Look at the hosts
+- name: Verify the hosts
   hosts: blixard
   gather_facts: false
   tasks:
-    - name: See that each was rebooted
+    - name: Check that each was rebooted
       ansible.builtin.import_tasks: ../shared/tasks/rebooted.yml
 
-    - name: Look at the guests
+    - name: Inspect the guests
       ansible.builtin.import_tasks: ../shared/tasks/look.yml
 
     - name: Check that each guest is back on its home node and has not rebooted

@@ -1,5 +1,5 @@
 ---
-# From version 0.5.0 to this checkout by playbooks/rolling_upgrade.yml, while guests run on.
+# playbooks/rolling_upgrade.yml upgrades from version 0.5.0 to this checkout while the guests keep running.
 #   PATH=$PWD/.venv/bin:$PATH molecule test -s upgrade
 prerun: false
 ansible:
@@ -8,7 +8,7 @@ ansible:
     LAB_OPTIONS: --bare --with-libvirt --release trixie
     BLIXARD_ENDPOINT: ssh://node1,ssh://node2,ssh://node3
     PATH: ${MOLECULE_PROJECT_DIRECTORY}/molecule/shared/bin:${PATH}
-    ANSIBLE_INVENTORY_PLUGIN_SCRIPT_STDERR: "false" # before create and after destroy there is no lab
+    ANSIBLE_INVENTORY_PLUGIN_SCRIPT_STDERR: "false" # the lab does not exist before create or after destroy
     ANSIBLE_PIPELINING: "true"
   cfg:
     defaults:

@@ -1,21 +1,21 @@
 ---
-- name: Do what the older version could not
+- name: Use a feature that the older version lacks
   hosts: localhost
   gather_facts: false
   tasks:
-    - name: Move a guest that it has started
+    - name: Live-migrate a guest that the older version started
       blixard.core.blixard_vm_migrate:
         name: web1
         node: node3
 
-- name: Look at the hosts
+- name: Verify the hosts
   hosts: blixard
   gather_facts: false
   tasks:
-    - name: Look at the guests
+    - name: Inspect the guests
       ansible.builtin.import_tasks: ../shared/tasks/look.yml
 
-    - name: See that it runs on at node3
+    - name: Check that the guest kept running and is on node3
       ansible.builtin.assert:
         that: [guests.web1.host == 'node3', guests.web1.boot == before.web1.boot]
         quiet: true

@@ -5,7 +5,7 @@
   vars:
     commit: ff1f3ae169678a86f93bd8e85b3544772aa553de # 0.5.0, as in tests/compatibility
   tasks:
-    - name: Build their wheels
+    - name: Build the wheels
       ansible.builtin.command:
         argv:
           - "{{ playbook_dir }}/build.sh"
@@ -17,7 +17,7 @@
       delegate_to: localhost
       changed_when: true
 
-- name: Make a cluster of the older one
+- name: Form a cluster with the older version
   ansible.builtin.import_playbook: blixard.core.bootstrap
   vars:
     blixard_wheel: "{{ scratch }}/dist/old/blixard-0.5.0-py3-none-any.whl"
@@ -26,14 +26,14 @@
 - name: Run guests
   ansible.builtin.import_playbook: ../shared/guests.yml
 
-- name: Note them
+- name: Record the state of the guests
   ansible.builtin.import_playbook: ../shared/note.yml
 
-- name: Look what the hosts begin with
+- name: Verify the hosts before the upgrade
   hosts: blixard
   gather_facts: false
   tasks:
-    - name: See that it is the older version
+    - name: Check that the hosts run the older version
       ansible.builtin.import_tasks: tasks/runs.yml
       vars:
         version: 0.5.0

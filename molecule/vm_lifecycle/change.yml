@@ -3,13 +3,13 @@
   hosts: localhost
   gather_facts: false
   tasks:
-    - name: Give web1 a vCPU and a larger disk while it runs
+    - name: Add a vCPU to web1 and grow its disk while it runs
       blixard.core.blixard_vm:
         name: web1
         vcpus: 2
         disk: 2GiB
 
-    - name: Grow its volume
+    - name: Grow the volume of web1
       blixard.core.blixard_volume:
         name: data
         size: 128MiB

@@ -1,22 +1,22 @@
 ---
-- name: Look at the changed VMs
+- name: Verify the changed VMs
   hosts: node2
   gather_facts: false
   tasks:
-    - name: Look at the guests
+    - name: Inspect the guests
       ansible.builtin.import_tasks: ../shared/tasks/look.yml
 
-    - name: See that web1 ran on
+    - name: Check that web1 kept running
       ansible.builtin.assert:
         that: guests == before
         quiet: true
 
-    - name: Measure it
+    - name: Check the resources of web1
       ansible.builtin.import_tasks: tasks/measure.yml
       vars:
         expected: [vcpu.current=2, capacity=2147483648, capacity=134217728]
 
-    - name: See that db1 is paused
+    - name: Check that db1 is paused
       ansible.builtin.command:
         argv: [virsh, --connect, qemu:///system, list, --name, --state-paused]
       register: paused

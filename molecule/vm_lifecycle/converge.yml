@@ -1,5 +1,5 @@
 ---
-- name: Make VMs
+- name: Create VMs
   hosts: localhost
   gather_facts: false
   tasks:
@@ -9,7 +9,7 @@
         version: "1"
         path: "{{ guest_image }}"
 
-    - name: Start one with a volume
+    - name: Start a VM with a volume
       blixard.core.blixard_vm:
         name: web1
         node: node2
@@ -23,7 +23,7 @@
         user_data: "{{ heartbeat }}"
         wait_for_console: ALIVE
 
-    - name: Make one that is off
+    - name: Create a stopped VM
       blixard.core.blixard_vm:
         name: db1
         node: node2
@@ -33,7 +33,7 @@
         memory: 128MiB
         user_data: "{{ heartbeat }}"
 
-    - name: Take a snapshot of it
+    - name: Take a snapshot of the stopped VM
       blixard.core.blixard_vm_snapshot:
         name: db1
         snapshot: fresh

@@ -8,7 +8,7 @@
         name: web1
         state: stopped
 
-    - name: Delete both
+    - name: Delete both VMs
       blixard.core.blixard_vm:
         name: "{{ item }}"
         state: absent

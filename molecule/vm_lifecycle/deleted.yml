@@ -1,9 +1,9 @@
 ---
-- name: Look what is left
+- name: Verify the deletion
   hosts: blixard
   gather_facts: false
   tasks:
-    - name: See that libvirt has no domain
+    - name: Check that libvirt has no domain
       ansible.builtin.command:
         argv: [virsh, --connect, qemu:///system, list, --all, --name]
       register: domains
@@ -16,7 +16,7 @@
       register: left
       changed_when: false
 
-    - name: See that the volume alone is left
+    - name: Check that only the volume is left
       ansible.builtin.assert:
         that: >-
           left.stdout_lines | map('dirname') == (['/var/lib/blixard/volumes'] if inventory_hostname == 'node2' else [])

@@ -1,19 +1,19 @@
 ---
-- name: Note the guests
+- name: Record the state of the guests
   ansible.builtin.import_playbook: ../shared/note.yml
 
-- name: Look at the VMs' host
+- name: Verify the VMs' host
   hosts: node2
   gather_facts: false
   tasks:
-    - name: See that web1 alone runs, and here
+    - name: Check that only web1 runs, and on this host
       ansible.builtin.assert:
         that:
           - before | list == ['web1']
           - before.web1.host == 'node2'
         quiet: true
 
-    - name: Measure web1
+    - name: Check the resources of web1
       ansible.builtin.import_tasks: tasks/measure.yml
       vars:
         expected: [vcpu.current=1, balloon.maximum=196608, capacity=1073741824, capacity=67108864]
@@ -24,13 +24,13 @@
       register: uuid
       changed_when: false
 
-    - name: Ask qemu-img about its disk
+    - name: Inspect the disk of db1 with qemu-img
       ansible.builtin.command:
         argv: [qemu-img, info, --output, json, "/var/lib/blixard/vms/{{ uuid.stdout | trim }}/root.qcow2"]
       register: disk
       changed_when: false
 
-    - name: Hash what the disk is a layer on
+    - name: Hash the disk's backing file
       ansible.builtin.command:
         argv: [sha256sum, "{{ (disk.stdout | from_json)['backing-filename'] }}"]
       register: there
@@ -43,7 +43,7 @@
       register: here
       changed_when: false
 
-    - name: See that it is the image, and that the disk has the snapshot
+    - name: Check that the backing file is the image, and that the disk has the snapshot
       ansible.builtin.assert:
         that:
           - there.stdout.split()[0] == here.stdout.split()[0]

@@ -1,10 +1,10 @@
 # shellcheck shell=bash
-# Completion of blixard for bash; install as /usr/share/bash-completion/completions/blixard.
-# Commands and options come from the command itself, names of VMs and images from the daemon.
+# Bash completion for blixard. Install as /usr/share/bash-completion/completions/blixard.
+# Commands and options come from the CLI itself. VM and image names come from the daemon.
 
 _blixard() {
     local words=("${COMP_WORDS[@]}") cword=$COMP_CWORD cur=${COMP_WORDS[COMP_CWORD]} IFS=$'\n'
-    # bash breaks words at colons; an image is one word, NAME:VERSION.
+    # bash splits words at colons, but an image reference (NAME:VERSION) must stay one word.
     if declare -F _get_comp_words_by_ref >/dev/null; then
         _get_comp_words_by_ref -n : cur words cword
     fi

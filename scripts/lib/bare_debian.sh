@@ -14,10 +14,10 @@ bare_debian() {
     local base=$CACHE/$1
     mkdir -p "$CACHE"
     {
-        made_once "$base" bootstrap clean-check "$1"
+        build_once "$base" bootstrap clean-check "$1"
         case $2 in
-        nspawn) made_once "$base-nspawn" copy_with "$base" systemd systemd-sysv dbus ;;
-        sudo) made_once "$base-sudo" copy_with "$base" sudo ;;
+        nspawn) build_once "$base-nspawn" copy_with "$base" systemd systemd-sysv dbus ;;
+        sudo) build_once "$base-sudo" copy_with "$base" sudo ;;
         esac
     } >&2
     case $2 in
@@ -41,9 +41,9 @@ copy_with() {
     empty_caches "$root"
 }
 
-# lay_root BASE: mounts a writable overlay of BASE at $WORK/root. Falls back to a copy on file systems that
+# mount_root BASE: mounts a writable overlay of BASE at $WORK/root. Falls back to a copy on file systems that
 # overlayfs does not support, such as another overlay.
-lay_root() {
+mount_root() {
     mkdir "$WORK/root" "$WORK/upper" "$WORK/overlay"
     mount -t overlay -o "lowerdir=$1,upperdir=$WORK/upper,workdir=$WORK/overlay" overlay "$WORK/root" 2>/dev/null ||
         cp -a "$1/." "$WORK/root/"
@@ -83,23 +83,23 @@ stop_chroot() {
 # run_booted COMMAND...: boots the system with systemd-nspawn and runs COMMAND in it.
 run_booted() {
     local environment leader status=0
-    mapfile -t environment < <(inside_environment)
-    boot_system "$GROUP" "$WORK/console.log" "${NSPAWN[@]}" --machine=clean-check --directory="$WORK/root"
+    mapfile -t environment < <(clean_environment)
+    boot_container "$GROUP" "$WORK/console.log" "${NSPAWN[@]}" --machine=clean-check --directory="$WORK/root"
     wait_until_booted "$GROUP" "$WORK/console.log"
-    leader=$(leader_of "$GROUP")
-    open_cgroups "$leader"
-    enter_booted "$leader" env -i --chdir="$CHECKOUT" "${environment[@]}" "$@" </dev/null || status=$?
+    leader=$(init_pid_of "$GROUP")
+    remount_cgroups_writable "$leader"
+    enter_container "$leader" env -i --chdir="$CHECKOUT" "${environment[@]}" "$@" </dev/null || status=$?
     return "$status"
 }
 
 # SIGRTMIN+4 tells systemd to power off.
 stop_booted() {
     local leader
-    leader=$(leader_of "$GROUP")
+    leader=$(init_pid_of "$GROUP")
     if [ -n "$leader" ]; then kill -s RTMIN+4 "$leader"; fi
     for _ in $(seq 150); do
         if [ -z "$(group_processes "$GROUP")" ]; then break; fi
         sleep 0.1
     done
-    end_system "$GROUP"
+    kill_container "$GROUP"
 }

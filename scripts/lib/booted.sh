@@ -16,9 +16,9 @@ hierarchies() {
     done </proc/self/mounts
 }
 
-# boot_system GROUP LOG COMMAND...: COMMAND must eventually run systemd-nspawn. After this function returns, the
+# boot_container GROUP LOG COMMAND...: COMMAND must eventually run systemd-nspawn. After this function returns, the
 # container is running for as long as its cgroup contains a process.
-boot_system() {
+boot_container() {
     local group=$1 log=$2
     shift 2
     (
@@ -52,8 +52,8 @@ group_processes() {
     done < <(hierarchies)
 }
 
-# group_lives GROUP: checks twice, because one scan can miss a process that is moving to a child cgroup.
-group_lives() {
+# group_has_processes GROUP: checks twice, because one scan can miss a process that is moving to a child cgroup.
+group_has_processes() {
     [ -n "$(group_processes "$1")" ] || [ -n "$(group_processes "$1")" ]
 }
 
@@ -64,8 +64,8 @@ remove_group() {
     done < <(hierarchies)
 }
 
-# leader_of GROUP: prints the host PID of the container's PID 1, or nothing if there is none.
-leader_of() {
+# init_pid_of GROUP: prints the host PID of the container's PID 1, or nothing if there is none.
+init_pid_of() {
     local processes
     processes=$(group_processes "$1" | sed 's,.*,/proc/&/status,')
     # shellcheck disable=SC2086 # a list of paths
@@ -74,8 +74,8 @@ leader_of() {
     fi
 }
 
-# enter_booted LEADER COMMAND...
-enter_booted() {
+# enter_container LEADER COMMAND...
+enter_container() {
     local leader=$1
     shift
     nsenter --target "$leader" --mount --uts --ipc --net --pid --cgroup --root --wd="/proc/$leader/root" "$@"
@@ -84,10 +84,10 @@ enter_booted() {
 # wait_until_booted GROUP LOG: waits until systemd has finished starting, even if some units failed.
 wait_until_booted() {
     local state=none leader deadline=$((SECONDS + 300))
-    while [ $SECONDS -lt $deadline ] && group_lives "$1"; do
-        leader=$(leader_of "$1")
+    while [ $SECONDS -lt $deadline ] && group_has_processes "$1"; do
+        leader=$(init_pid_of "$1")
         # Once systemd responds, --wait blocks until startup has finished.
-        if [ -n "$leader" ]; then state=$(enter_booted "$leader" systemctl is-system-running --wait 2>/dev/null) || true; fi
+        if [ -n "$leader" ]; then state=$(enter_container "$leader" systemctl is-system-running --wait 2>/dev/null) || true; fi
         case $state in
         running | degraded) return 0 ;;
         esac
@@ -97,21 +97,21 @@ wait_until_booted() {
     fail "the system did not boot: $state" "less $2"
 }
 
-# open_cgroups LEADER: with cgroup v1, systemd-nspawn mounts the hierarchies read-only, but libvirt creates
+# remount_cgroups_writable LEADER: with cgroup v1, systemd-nspawn mounts the hierarchies read-only, but libvirt creates
 # cgroups in them, as on a real host. Only the container's own cgroups become writable; see join_group.
-open_cgroups() {
+remount_cgroups_writable() {
     local type path options
     while read -r _ path type options _; do
         if [ "$type" = cgroup ] && [[ $options == ro,* ]]; then
-            enter_booted "$1" mount -o remount,bind,rw "$path"
+            enter_container "$1" mount -o remount,bind,rw "$path"
         fi
-    done < <(enter_booted "$1" cat /proc/mounts)
+    done < <(enter_container "$1" cat /proc/mounts)
 }
 
-# end_system GROUP: kills the container immediately, like a power loss.
-end_system() {
+# kill_container GROUP: kills the container immediately, like a power loss.
+kill_container() {
     local processes leader
-    leader=$(leader_of "$1")
+    leader=$(init_pid_of "$1")
     if [ -n "$leader" ]; then kill -KILL "$leader" 2>/dev/null || true; fi
     thaw_group "$1" # a frozen launcher cannot exit
     # The launcher normally cleans up and exits. Kill it if it hangs.
@@ -137,7 +137,7 @@ freezer_of() {
     done < <(hierarchies)
 }
 
-frozen() {
+is_frozen() {
     local group
     group=$(freezer_of "$1")
     [ -n "$group" ] && [ "$(cat "$group/cgroup.freeze")" = 1 ]

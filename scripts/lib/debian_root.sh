@@ -1,9 +1,9 @@
 # shellcheck shell=bash
 # Builds a Debian root file system with debootstrap from this host's package sources.
 
-# made_once DIRECTORY FUNCTION [ARGS...]: unless DIRECTORY exists, FUNCTION fills a temporary directory, which
+# build_once DIRECTORY FUNCTION [ARGS...]: unless DIRECTORY exists, FUNCTION fills a temporary directory, which
 # is renamed to DIRECTORY on success.
-made_once() {
+build_once() {
     local directory=$1 function=$2 status=0
     shift 2
     if [ -d "$directory" ]; then return; fi
@@ -117,9 +117,9 @@ use_host_network() {
     cp --dereference /etc/resolv.conf /etc/hosts "$root/etc/"
 }
 
-# inside_environment: prints a clean environment that inherits only this host's package index and proxy
+# clean_environment: prints a clean environment that inherits only this host's package index and proxy
 # settings.
-inside_environment() {
+clean_environment() {
     env | grep -iE '^(PIP_(INDEX_URL|EXTRA_INDEX_URL|TRUSTED_HOST|CERT|PROXY|DEFAULT_TIMEOUT)|(https?|no)_proxy|SSL_CERT_FILE|CI)=' || true
     echo HOME=/root
     echo PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
@@ -132,7 +132,7 @@ inside_environment() {
 in_chroot() {
     local root=$1 directory=$2 environment
     shift 2
-    mapfile -t environment < <(inside_environment)
+    mapfile -t environment < <(clean_environment)
     exec unshare --mount --pid --fork --kill-child --uts bash scripts/lib/enter_chroot "$root" "$directory" \
         env -i "${environment[@]}" "$@"
 }

@@ -5,9 +5,9 @@
 
 readonly DEMO_LAB=(scripts/lab --name demo)
 readonly CLUSTER_ACCESS=.demo/access # an API token of the cluster, and its CA
-readonly SPREAD=demo-data:1          # an image of random bytes, large enough to show progress
-readonly SPREAD_MB=96
-readonly SPREAD_RATE=100mbit
+readonly DATA_IMAGE=demo-data:1          # an image of random bytes, large enough to show progress
+readonly DATA_IMAGE_MB=96
+readonly LINK_RATE=100mbit
 readonly ROLLING=playbooks/rolling_migration.yml
 
 # set_up_cluster HOSTS
@@ -19,7 +19,7 @@ set_up_cluster() {
     step "[3/9]" "guest image" "$LOGS/3-image.log" build_guest_image
     step "[4/9]" "lab" "$LOGS/4-lab.log" bring_up_lab "${names[@]}"
     step "[5/9]" "cluster" "$LOGS/5-cluster.log" make_cluster "${names[@]}"
-    show_spreading "${names[@]}"
+    distribute_image "${names[@]}"
     leader=$(leader_as_seen_by "${names[0]}")
     # The first endpoint receives the image and the VM. The leader goes last, because it is about to be killed.
     endpoints=$(endpoints_of "$leader" "${names[@]}")
@@ -28,8 +28,8 @@ set_up_cluster() {
         echo "$line"
         if [[ $line == "TASK [Share the image]"* ]]; then kill_once "$leader"; fi
     done
-    move_once "$endpoints" "${names[@]}"
-    roll_once "$endpoints" "${names[@]}"
+    migrate_once "$endpoints" "${names[@]}"
+    rolling_reboot_once "$endpoints" "${names[@]}"
     echo
     "${DEMO_LAB[@]}" status
     echo
@@ -42,26 +42,26 @@ with_access() {
         BLIXARD_CA_FILE="$PWD/$CLUSTER_ACCESS/ca.pem" "${@:2}"
 }
 
-# show_spreading HOST...: imports an image on the first host, and the other hosts fetch it peer-to-peer.
+# distribute_image HOST...: imports an image on the first host, and the other hosts fetch it peer-to-peer.
 # On a terminal, a diagram shows the transfers. A second run skips this step.
-show_spreading() {
+distribute_image() {
     local blixard data=.demo/data.raw
-    echo "[6/9] distributing a $SPREAD_MB MB image to $# hosts, each limited to $SPREAD_RATE/s"
-    if [ -n "$(noted_all spread)" ]; then return; fi
+    echo "[6/9] distributing a $DATA_IMAGE_MB MB image to $# hosts, each limited to $LINK_RATE/s"
+    if [ -n "$(ledger_values spread)" ]; then return; fi
     blixard=(with_access "$(endpoints_of "$2" "$1")" .venv/bin/blixard)
-    head -c "$((SPREAD_MB * 1000000))" /dev/urandom >$data
-    "${blixard[@]}" image import $data --name "${SPREAD%:*}" --version "${SPREAD#*:}"
+    head -c "$((DATA_IMAGE_MB * 1000000))" /dev/urandom >$data
+    "${blixard[@]}" image import $data --name "${DATA_IMAGE%:*}" --version "${DATA_IMAGE#*:}"
     rm $data
-    "${DEMO_LAB[@]}" up --hosts $# --rate "$SPREAD_RATE" >>"$LOGS/6-spreading.log" 2>&1
-    "${blixard[@]}" image pin "$SPREAD" all
+    "${DEMO_LAB[@]}" up --hosts $# --rate "$LINK_RATE" >>"$LOGS/6-spreading.log" 2>&1
+    "${blixard[@]}" image pin "$DATA_IMAGE" all
     "${DEMO_LAB[@]}" up --hosts $# --rate none >>"$LOGS/6-spreading.log" 2>&1
-    "${blixard[@]}" image transfers "$SPREAD"
-    "${blixard[@]}" image delete "$SPREAD" --yes
-    note spread "$SPREAD"
+    "${blixard[@]}" image transfers "$DATA_IMAGE"
+    "${blixard[@]}" image delete "$DATA_IMAGE" --yes
+    ledger_add spread "$DATA_IMAGE"
 }
 
 install_tools() {
-    if [ ! -d .cache ]; then note made "$PWD/.cache"; fi
+    if [ ! -d .cache ]; then ledger_add made "$PWD/.cache"; fi
     scripts/setup --only packages
 }
 
@@ -74,8 +74,8 @@ make_cluster() {
     form_cluster "$@"
     if [ ! -s $CLUSTER_ACCESS/token ]; then
         (umask 077 && mkdir -p $CLUSTER_ACCESS)
-        on "$1" cat /var/lib/blixard/ca.pem >$CLUSTER_ACCESS/ca.pem
-        on "$1" blixard token create --name demo --role operator --quiet >$CLUSTER_ACCESS/token
+        ssh_to "$1" cat /var/lib/blixard/ca.pem >$CLUSTER_ACCESS/ca.pem
+        ssh_to "$1" blixard token create --name demo --role operator --quiet >$CLUSTER_ACCESS/token
     fi
     summarise "$(leader_as_seen_by "$1") is the leader"
 }
@@ -84,20 +84,20 @@ make_cluster() {
 form_cluster() {
     local first=$1 members host
     shift
-    members=$(on "$first" blixard cluster status --quiet)
+    members=$(ssh_to "$first" blixard cluster status --quiet)
     for host in "$@"; do
         if grep -qx "$host" <<<"$members"; then continue; fi
-        on "$first" blixard cluster token create | on "$host" blixard cluster join "$first:8001" --token-file -
+        ssh_to "$first" blixard cluster token create | ssh_to "$host" blixard cluster join "$first:8001" --token-file -
     done
 }
 
-# on HOST COMMAND...
-on() {
+# ssh_to HOST COMMAND...
+ssh_to() {
     "${DEMO_LAB[@]}" ssh "$@"
 }
 
 leader_as_seen_by() {
-    on "$1" blixard status --output json </dev/null |
+    ssh_to "$1" blixard status --output json </dev/null |
         .venv/bin/python -c 'import json, sys; print(json.load(sys.stdin)["cluster"]["leader"])'
 }
 
@@ -107,42 +107,42 @@ endpoints_of() {
     local last=$1 host
     shift
     for host in $(printf '%s\n' "$@" | grep -vx "$last") "$last"; do
-        echo "https://$(on "$host" hostname -I </dev/null | cut -d' ' -f1):8001"
+        echo "https://$(ssh_to "$host" hostname -I </dev/null | cut -d' ' -f1):8001"
     done | paste -sd,
 }
 
 # kill_once HOST: powers off HOST in the first run only, because a second run must change nothing.
 kill_once() {
-    if [ -n "$(noted_all killed)" ]; then return; fi
-    note killed "$1"
+    if [ -n "$(ledger_values killed)" ]; then return; fi
+    ledger_add killed "$1"
     "${DEMO_LAB[@]}" kill "$1"
     echo "     powered off the leader, $1"
 }
 
-# move_once ENDPOINTS HOST...: live-migrates the VM while its guest prints a counter. A second run skips this
+# migrate_once ENDPOINTS HOST...: live-migrates the VM while its guest prints a counter. A second run skips this
 # step.
-move_once() {
+migrate_once() {
     local endpoints=$1 lost host up=()
     shift
-    if [ -n "$(noted_all moved)" ]; then
+    if [ -n "$(ledger_values moved)" ]; then
         echo "[8/9] web1 was migrated in an earlier run"
         return
     fi
     echo "[8/9] live-migrating web1 while its guest prints a counter on the console"
-    lost=$(noted_all killed)
+    lost=$(ledger_values killed)
     for host in "$@"; do
         if [ "$host" != "$lost" ]; then up+=("$host"); fi
     done
     with_access "$endpoints" .venv/bin/python scripts/lib/demo_move.py web1 "${up[@]}"
-    note moved web1
+    ledger_add moved web1
 }
 
-# roll_once ENDPOINTS HOST...: drains and reboots each host, then migrates its VMs back. A second run skips this
-# step.
-roll_once() {
+# rolling_reboot_once ENDPOINTS HOST...: drains and reboots each host, then migrates its VMs back.
+# A second run skips this step.
+rolling_reboot_once() {
     local endpoints=$1 log=$LOGS/9-rolling.log
     shift
-    if [ -n "$(noted_all rolled)" ]; then
+    if [ -n "$(ledger_values rolled)" ]; then
         echo "[9/9] the hosts were rebooted in an earlier run"
         return
     fi
@@ -158,11 +158,11 @@ roll_once() {
         exit 1
     fi
     sed -n '/Say what was done/,$p' "$log"
-    note rolled "$*"
+    ledger_add rolled "$*"
 }
 
 cluster_log() {
-    on node2 journalctl -q --no-pager -o cat -n 20 -u blixardd </dev/null
+    ssh_to node2 journalctl -q --no-pager -o cat -n 20 -u blixardd </dev/null
 }
 
 # remove_lab KEEP_PACKAGES (yes or no)

@@ -18,7 +18,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationState
 from blixard.model.vm import WaitCondition
 
-COUNTER = """
+COUNTER_SCRIPT = """
 : >/run/counting
 (n=0
 while [ -e /run/counting ] && [ $n -lt 3000 ]; do
@@ -27,58 +27,60 @@ while [ -e /run/counting ] && [ $n -lt 3000 ]; do
     sleep 0.1
 done) >/dev/console 2>&1 </dev/null &
 """
-BEFORE, AFTER = 20, 20
+SAMPLES_BEFORE, SAMPLES_AFTER = 20, 20
 """The number of counter values to observe before and after the migration."""
-AROUND = 2
-SECONDS = 300.0
+CONTEXT_LINES = 2
+TIMEOUT_SECONDS = 300.0
 
 
-class Seen(NamedTuple):
+class Sample(NamedTuple):
     """A counter value and the time at which it appeared on the console."""
 
     number: int
     at: float
 
 
-class Onlooker:
+class ConsoleWatcher:
     """Reads a guest's console as ``blixard console --log --follow`` does."""
 
     def __init__(self) -> None:
-        self.seen: list[Seen] = []
-        self._news = asyncio.Event()
+        self.samples: list[Sample] = []
+        self._updated = asyncio.Event()
 
-    async def look(self, client: AsyncClient, vm: str) -> None:
+    async def watch(self, client: AsyncClient, vm: str) -> None:
         """Record each counter value as it arrives."""
         rest = b""
         async for data in client.console(vm, follow=True, tail_bytes=1):
             *lines, rest = (rest + data).split(b"\n")
             for line in lines:
                 if found := re.fullmatch(rb"counts (\d+)\s*", line):
-                    self.seen.append(Seen(int(found[1]), time.monotonic()))
-            self._news.set()
+                    self.samples.append(Sample(int(found[1]), time.monotonic()))
+            self._updated.set()
 
-    async def until(self, count: int) -> None:
+    async def wait_for_samples(self, count: int) -> None:
         """Wait until `count` values have been seen."""
-        async with asyncio.timeout(SECONDS):
-            while len(self.seen) < count:
-                self._news.clear()
-                await self._news.wait()
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            while len(self.samples) < count:
+                self._updated.clear()
+                await self._updated.wait()
 
 
-def told(seen: list[Seen]) -> str:
+def format_report(samples: list[Sample]) -> str:
     """Report the longest pause between values, the pauses around it, and the missing count."""
-    pauses = [after.at - before.at for before, after in pairwise(seen)]
+    pauses = [after.at - before.at for before, after in pairwise(samples)]
     longest = max(range(len(pauses)), key=pauses.__getitem__)
     lines = [
-        f"     counts {seen[at + 1].number:<4} {pauses[at]:5.2f} s after the previous value"
-        for at in range(max(0, longest - AROUND), min(len(pauses), longest + AROUND + 1))
+        f"     counts {samples[at + 1].number:<4} {pauses[at]:5.2f} s after the previous value"
+        for at in range(
+            max(0, longest - CONTEXT_LINES), min(len(pauses), longest + CONTEXT_LINES + 1)
+        )
     ]
-    missing = seen[-1].number - seen[0].number + 1 - len(seen)
+    missing = samples[-1].number - samples[0].number + 1 - len(samples)
     return "\n".join(
         (
             *lines,
-            f"     on the console: {len(seen)} numbers, {missing or 'none'} missing, the longest "
-            f"pause {pauses[longest]:.2f} s",
+            f"     on the console: {len(samples)} numbers, {missing or 'none'} missing, "
+            f"the longest pause {pauses[longest]:.2f} s",
         )
     )
 
@@ -87,21 +89,21 @@ async def run(client: AsyncClient, vm: str, nodes: list[str]) -> str:
     """Migrate the VM while watching its console, and return the report."""
     await client.wait_vm(vm, [WaitCondition.AGENT])
     source = (await client.vm(vm)).node
-    onlooker = Onlooker()
+    watcher = ConsoleWatcher()
     async with asyncio.TaskGroup() as tasks:
-        looking = tasks.create_task(onlooker.look(client, vm))
-        async for _ in client.exec_vm(vm, ["sh", "-c", COUNTER]):
+        watch_task = tasks.create_task(watcher.watch(client, vm))
+        async for _ in client.exec_vm(vm, ["sh", "-c", COUNTER_SCRIPT]):
             continue
-        await onlooker.until(BEFORE)
-        begun = await client.migrate_vm(vm, next(node for node in nodes if node != source))
-        ended = await client.wait_operation(begun.id, timeout_seconds=SECONDS)
-        if ended.state is not OperationState.COMPLETED:
-            sys.exit(f"error: {vm} stays on {source}: {ended.message}")
-        await onlooker.until(len(onlooker.seen) + AFTER)
+        await watcher.wait_for_samples(SAMPLES_BEFORE)
+        operation = await client.migrate_vm(vm, next(node for node in nodes if node != source))
+        result = await client.wait_operation(operation.id, timeout_seconds=TIMEOUT_SECONDS)
+        if result.state is not OperationState.COMPLETED:
+            sys.exit(f"error: {vm} stays on {source}: {result.message}")
+        await watcher.wait_for_samples(len(watcher.samples) + SAMPLES_AFTER)
         async for _ in client.exec_vm(vm, ["rm", "/run/counting"]):
             continue
-        looking.cancel()
-    return f"{told(onlooker.seen)}\n     {vm} is on {ended.target} now"
+        watch_task.cancel()
+    return f"{format_report(watcher.samples)}\n     {vm} is on {result.target} now"
 
 
 async def main() -> None:

@@ -18,11 +18,11 @@ from blixard.model.operation import Operation, OperationKind, OperationState
 from blixard.model.vm import DesiredState, VmSpec, WaitCondition
 
 IMAGE, MEMORY_MIB = "tiny-debian:1", 128
-LOOK_SECONDS = 0.5
+POLL_SECONDS = 0.5
 """Polling interval. The API does not announce new operations."""
 
 
-async def make_vms(client: AsyncClient, nodes: Sequence[str]) -> None:
+async def create_vms(client: AsyncClient, nodes: Sequence[str]) -> None:
     """Run one VM on each node, with that node as its home."""
     names = [f"web{number}" for number in range(1, len(nodes) + 1)]
     for name, node in zip(names, nodes, strict=True):
@@ -31,19 +31,19 @@ async def make_vms(client: AsyncClient, nodes: Sequence[str]) -> None:
     for name, node in zip(names, nodes, strict=True):
         await client.wait_vm(name, [WaitCondition.RUNNING])
         if (await client.vm(name)).node != node:
-            begun = await client.migrate_vm(name, node)
-            await client.wait_operation(begun.id)
+            migration = await client.migrate_vm(name, node)
+            await client.wait_operation(migration.id)
 
 
-def told(op: Operation) -> str:
+def describe_migration(op: Operation) -> str:
     """Describe a finished migration."""
     if op.state is not OperationState.COMPLETED:
         return f"     {op.name} stays on {op.source}: {op.message}"
-    still = op.progress.downtime_ms / 1000
-    return f"     {op.name}: {op.source} -> {op.target}, downtime {still:.2f} s"
+    downtime = op.progress.downtime_ms / 1000
+    return f"     {op.name}: {op.source} -> {op.target}, downtime {downtime:.2f} s"
 
 
-async def tell_of_moves(client: AsyncClient) -> None:
+async def report_migrations(client: AsyncClient) -> None:
     """Print a line for each migration that ends from now on."""
     known = {operation.id for operation in await client.operations()}
     while True:
@@ -56,8 +56,8 @@ async def tell_of_moves(client: AsyncClient) -> None:
                     and operation.id not in known
                 ):
                     known.add(operation.id)
-                    print(told(operation), flush=True)
-        await asyncio.sleep(LOOK_SECONDS)
+                    print(describe_migration(operation), flush=True)
+        await asyncio.sleep(POLL_SECONDS)
 
 
 async def main() -> int:
@@ -65,12 +65,12 @@ async def main() -> int:
     at = sys.argv.index("--")
     nodes, command = sys.argv[1:at], sys.argv[at + 1 :]
     async with AsyncClient.from_environment() as client, asyncio.TaskGroup() as tasks:
-        await make_vms(client, nodes)
-        telling = tasks.create_task(tell_of_moves(client))
+        await create_vms(client, nodes)
+        report_task = tasks.create_task(report_migrations(client))
         run = await asyncio.create_subprocess_exec(*command, stdout=sys.stderr)
         status = await run.wait()
-        await asyncio.sleep(2 * LOOK_SECONDS)  # report the last migration
-        telling.cancel()
+        await asyncio.sleep(2 * POLL_SECONDS)  # report the last migration
+        report_task.cancel()
     return status
 
 

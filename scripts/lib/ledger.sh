@@ -3,24 +3,25 @@
 # A line is written just before or after the resource is created, and only if LEDGER is set.
 LEDGER=${LEDGER:-}
 
-note() {
-    if [ -z "$LEDGER" ] || noted "$@"; then return; fi
+# ledger_add KIND VALUE: appends the line unless the ledger already has it.
+ledger_add() {
+    if [ -z "$LEDGER" ] || ledger_has "$@"; then return; fi
     mkdir -p "$(dirname "$LEDGER")"
     echo "$*" >>"$LEDGER"
 }
 
-# noted KIND VALUE: succeeds if the ledger contains this line.
-noted() {
+# ledger_has KIND VALUE: succeeds if the ledger contains this line.
+ledger_has() {
     [ -n "$LEDGER" ] && [ -f "$LEDGER" ] && grep -qxF -- "$*" "$LEDGER"
 }
 
-# noted_all KIND: the values of all lines of this kind, in the order they were written.
-noted_all() {
+# ledger_values KIND: prints the values of all lines of this kind, in the order they were written.
+ledger_values() {
     [ -f "$LEDGER" ] || return 0
     sed -n "s/^$1 //p" "$LEDGER"
 }
 
-forget_all() {
+ledger_remove_all() {
     [ -f "$LEDGER" ] || return 0
     sed -i "/^$1 /d" "$LEDGER"
 }

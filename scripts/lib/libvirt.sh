@@ -5,16 +5,16 @@ has_systemd() {
     [ -d /run/systemd/system ]
 }
 
-libvirt_answers() {
+libvirt_responds() {
     as_root timeout 10 virsh -q -c qemu:///system list --uuid >/dev/null 2>&1
 }
 
 # Starts libvirt unless it already responds, and records the started daemons in the ledger.
 start_libvirt() {
     share_kvm_device
-    if libvirt_answers; then return; fi
+    if libvirt_responds; then return; fi
     if has_systemd; then
-        note service libvirtd.service
+        ledger_add service libvirtd.service
         as_root systemctl start libvirtd
     else
         # libvirtd needs virtlogd for guest consoles. Without systemd, nothing else starts virtlogd.
@@ -22,7 +22,7 @@ start_libvirt() {
         start_daemon libvirtd
     fi
     for _ in $(seq 50); do
-        if libvirt_answers; then return; fi
+        if libvirt_responds; then return; fi
         sleep 0.2
     done
     fail "libvirt does not respond on qemu:///system" "$(as_root_prefix)libvirtd --verbose"
@@ -33,26 +33,26 @@ start_libvirt() {
 share_kvm_device() {
     if has_systemd || [ ! -e /dev/kvm ] || ! getent group kvm >/dev/null; then return; fi
     if [ "$(stat -c %G:%a /dev/kvm)" = kvm:660 ] || [ "$(stat -c %a /dev/kvm)" = 666 ]; then return; fi
-    note device "$(stat -c '%u:%g %a' /dev/kvm)"
+    ledger_add device "$(stat -c '%u:%g %a' /dev/kvm)"
     as_root chgrp kvm /dev/kvm
     as_root chmod 660 /dev/kvm
 }
 
 start_daemon() {
-    if daemon_runs "$1"; then return; fi
-    note daemon "$1"
+    if daemon_is_running "$1"; then return; fi
+    ledger_add daemon "$1"
     as_root "$1" -d
 }
 
 # The PID file outlives a killed daemon, so check the process's executable.
-daemon_runs() {
+daemon_is_running() {
     local pid
     pid=$(as_root cat "/run/$1.pid" 2>/dev/null) && [ "$(as_root readlink "/proc/$pid/exe" | sed 's,.*/,,')" = "$1" ]
 }
 
 stop_daemon() {
     local pid
-    if ! daemon_runs "$1"; then return; fi
+    if ! daemon_is_running "$1"; then return; fi
     pid=$(as_root cat "/run/$1.pid")
     send_signal TERM "$pid"
     for _ in $(seq 50); do

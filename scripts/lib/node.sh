@@ -13,9 +13,9 @@ readonly NODE_PID=$PWD/.demo/node.pid
 readonly BLIXARDD=$PWD/.venv/bin/blixardd
 readonly BLIXARD=$PWD/.venv/bin/blixard
 
-# as_member COMMAND...: runs COMMAND as the calling user with the node's group added. The group is added to this
+# with_node_group COMMAND...: runs COMMAND as the calling user with the node's group added. The group is added to this
 # process only, because the user's login session predates the group.
-as_member() {
+with_node_group() {
     local group environment=(HOME="$HOME" PATH="$PATH" LANG="${LANG:-C.UTF-8}" TERM="${TERM:-dumb}")
     if [ "$(id -u)" -eq 0 ]; then
         "$@"
@@ -29,7 +29,7 @@ as_member() {
 
 node_ready() {
     # Only members of the node's group can access the directory.
-    as_member test -S "$NODE_RUN/api.sock" && as_member timeout 60 "$BLIXARD" status >/dev/null 2>&1
+    with_node_group test -S "$NODE_RUN/api.sock" && with_node_group timeout 60 "$BLIXARD" status >/dev/null 2>&1
 }
 
 node_alive() {
@@ -45,7 +45,7 @@ node_alive() {
 refuse_foreign_node() {
     local path
     for path in "$NODE_DATA" "$NODE_RUN"; do
-        if [ -e "$path" ] && ! noted made "$path"; then
+        if [ -e "$path" ] && ! ledger_has made "$path"; then
             fail "$path exists and was not created by the demo: this host already has a Blixard node" \
                 "move it away, or use that node: blixard status"
         fi
@@ -71,17 +71,17 @@ start_node() {
         "rm -r .venv && scripts/setup"
     refuse_foreign_node
     if ! getent group "$NODE_GROUP" >/dev/null; then
-        note group "$NODE_GROUP"
+        ledger_add group "$NODE_GROUP"
         as_root groupadd --system "$NODE_GROUP"
     fi
     if ! getent passwd "$IMAGE_USER" >/dev/null; then
-        note user "$IMAGE_USER"
+        ledger_add user "$IMAGE_USER"
         as_root useradd --system --user-group --no-create-home --home-dir / \
             --shell /usr/sbin/nologin "$IMAGE_USER"
     fi
-    note made "$NODE_DATA"
-    note made "$NODE_RUN"
-    note node "$NODE_NAME"
+    ledger_add made "$NODE_DATA"
+    ledger_add made "$NODE_RUN"
+    ledger_add node "$NODE_NAME"
     write_node_config "$1"
     if has_systemd; then start_node_unit; else start_node_process; fi
     wait_for_node

@@ -29,7 +29,7 @@ check_root() {
     sudo -v || fail "sudo was refused for $(id -un)" "su -c '$0'"
 }
 
-need_command() {
+require_command() {
     command -v "$1" >/dev/null || fail "$1 is missing (package $2)" "scripts/setup"
 }
 
@@ -41,7 +41,7 @@ missing_packages() {
     printf '%s\n' "$@" | grep -vxF -f <(echo "$installed") || true
 }
 
-apt_lists_present() {
+ensure_apt_lists() {
     local policy
     policy=$(apt-cache policy bash | sed -n 's/^ *\([0-9]* http\|[0-9]* file\|[0-9]* copy\|[0-9]* mirror\).*/x/p')
     if [ -n "$policy" ]; then return; fi
@@ -55,21 +55,21 @@ install_packages() {
     if [ -z "$missing" ]; then return; fi
     mapfile -t missing <<<"$missing"
     echo "installing: ${missing[*]}"
-    apt_lists_present
+    ensure_apt_lists
     # Finish any interrupted installation first, or apt refuses to run.
     as_root dpkg --configure -a
-    if ! install_noted "${missing[@]}"; then
+    if ! install_and_record "${missing[@]}"; then
         # The package lists may be out of date.
         as_root apt-get -qq update
-        install_noted "${missing[@]}" || fail "apt-get could not install ${missing[*]}" \
+        install_and_record "${missing[@]}" || fail "apt-get could not install ${missing[*]}" \
             "$(as_root_prefix)apt-get update && $(as_root_prefix)apt-get install --no-install-recommends ${missing[*]}"
     fi
-    settle_accounts
+    record_new_accounts
 }
 
-install_noted() {
+install_and_record() {
     apt_get -s install "$@" >/dev/null || return 1
-    note_planned_packages "$@"
+    record_planned_packages "$@"
     apt_get -y install "$@"
 }
 
@@ -81,17 +81,17 @@ apt_get() {
 
 # Records the packages to be installed, and the current accounts and paths, before anything is installed, so
 # that even an interrupted installation can be undone.
-note_planned_packages() {
+record_planned_packages() {
     local name
     if [ -z "$LEDGER" ]; then return; fi
-    while read -r name; do note package "$name"; done < <(planned_packages "$@")
-    while read -r name; do note leftover "$name"; done < <(absent_paths)
+    while read -r name; do ledger_add package "$name"; done < <(planned_packages "$@")
+    while read -r name; do ledger_add leftover "$name"; done < <(absent_paths)
     # The polkit package changes the owner of this directory, which the systemd package may have created.
-    if [ -d /usr/share/polkit-1/rules.d ] && [ -z "$(noted_all restore)" ]; then
-        note restore "$(stat -c '%a %u:%g %n' /usr/share/polkit-1/rules.d)"
+    if [ -d /usr/share/polkit-1/rules.d ] && [ -z "$(ledger_values restore)" ]; then
+        ledger_add restore "$(stat -c '%a %u:%g %n' /usr/share/polkit-1/rules.d)"
     fi
     # libvirt activates systemd-machined, which keeps running after libvirt stops.
-    if has_systemd && ! systemctl -q is-active systemd-machined.service; then note service systemd-machined.service; fi
+    if has_systemd && ! systemctl -q is-active systemd-machined.service; then ledger_add service systemd-machined.service; fi
     [ -f "$LEDGER.accounts" ] || list_accounts >"$LEDGER.accounts"
 }
 
@@ -114,10 +114,10 @@ list_accounts() {
     getent group | sed 's/^\([^:]*\):.*/group \1/'
 }
 
-# Records the accounts that were created since note_planned_packages.
-settle_accounts() {
+# Records the accounts that were created since record_planned_packages.
+record_new_accounts() {
     local line
     if [ -z "$LEDGER" ] || [ ! -f "$LEDGER.accounts" ]; then return; fi
-    while read -r line; do note "$line"; done < <(list_accounts | grep -vxF -f "$LEDGER.accounts" || true)
+    while read -r line; do ledger_add "$line"; done < <(list_accounts | grep -vxF -f "$LEDGER.accounts" || true)
     rm -f "$LEDGER.accounts"
 }

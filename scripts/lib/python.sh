@@ -69,7 +69,7 @@ make_venv() {
     local pip=("$dir/bin/python" -m pip --disable-pip-version-check --no-input -q) tested
     if venv_current "$@"; then return; fi
     if [ ! -x "$dir/bin/python" ] || [ -f "$dir/blixard.unfinished" ]; then
-        note venv "$dir"
+        ledger_add venv "$dir"
         "$python" -m venv --clear "$dir"
         touch "$dir/blixard.unfinished"
     fi

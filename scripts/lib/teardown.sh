@@ -4,7 +4,7 @@
 
 # tear_down KEEP_PACKAGES (yes or no)
 tear_down() {
-    settle_accounts
+    record_new_accounts
     remove_guests
     remove_node
     remove_system_packages "$1"
@@ -13,7 +13,7 @@ tear_down() {
 }
 
 remove_guests() {
-    if [ -z "$(noted_all node)" ] || [ ! -x "$BLIXARD" ] || ! node_ready; then return 0; fi
+    if [ -z "$(ledger_values node)" ] || [ ! -x "$BLIXARD" ] || ! node_ready; then return 0; fi
     echo "deleting the VMs and images of $NODE_NAME"
     # Anything that the node fails to delete is removed later, with the node's directory and domains.
     delete_all vm --force || echo "the node did not delete every VM; see $NODE_LOG"
@@ -24,22 +24,22 @@ remove_guests() {
 delete_all() {
     local kind=$1 names name
     shift
-    names=$(as_member "$BLIXARD" "$kind" list --quiet) || return 1
+    names=$(with_node_group "$BLIXARD" "$kind" list --quiet) || return 1
     for name in $names; do
-        as_member "$BLIXARD" "$kind" delete "$name" "$@" --yes || return 1
+        with_node_group "$BLIXARD" "$kind" delete "$name" "$@" --yes || return 1
     done
 }
 
 remove_node() {
     local path
-    if [ -n "$(noted_all node)" ]; then
+    if [ -n "$(ledger_values node)" ]; then
         echo "stopping the node"
         stop_node
         remove_orphaned_domains
         remove_nat_network
     fi
     for path in "$NODE_DATA" "$NODE_RUN"; do
-        if noted made "$path"; then as_root rm -rf "$path"; fi
+        if ledger_has made "$path"; then as_root rm -rf "$path"; fi
     done
     remove_accounts user "$IMAGE_USER"
     remove_accounts group "$NODE_GROUP"
@@ -48,7 +48,7 @@ remove_node() {
 # Removes the domains that an unreachable node left behind, identified by a disk in the node's data directory.
 remove_orphaned_domains() {
     local domain
-    if ! libvirt_answers; then return; fi
+    if ! libvirt_responds; then return; fi
     for domain in $(as_root virsh -q -c qemu:///system list --all --uuid); do
         if as_root virsh -q -c qemu:///system dumpxml "$domain" | grep -qF "'$NODE_DATA/"; then
             as_root virsh -q -c qemu:///system destroy "$domain" 2>/dev/null || true
@@ -61,7 +61,7 @@ remove_orphaned_domains() {
 # host, as it does when libvirt removes any other network.
 remove_nat_network() {
     local owner
-    if ! libvirt_answers; then return; fi
+    if ! libvirt_responds; then return; fi
     owner=$(as_root virsh -q -c qemu:///system net-dumpxml blixard-nat 2>/dev/null |
         sed -n 's/.*:network owner=.\([A-Za-z0-9._-]*\).*/\1/p') || true
     if [[ $owner == *".$NODE_NAME" ]]; then
@@ -94,15 +94,15 @@ stop_daemons() {
     while read -r owner mode; do
         as_root chown "$owner" /dev/kvm
         as_root chmod "$mode" /dev/kvm
-    done < <(noted_all device)
-    for name in $(noted_all daemon | sort); do stop_daemon "$name"; done
-    for name in $(noted_all service); do as_root systemctl stop "$name" 2>/dev/null || true; done
+    done < <(ledger_values device)
+    for name in $(ledger_values daemon | sort); do stop_daemon "$name"; done
+    for name in $(ledger_values service); do as_root systemctl stop "$name" 2>/dev/null || true; done
 }
 
-# purge_packages LOG AGAIN: purges the packages in the ledger. AGAIN is the command that retries a failed purge.
+# purge_packages LOG RETRY: purges the packages in the ledger. RETRY is the command that retries a failed purge.
 purge_packages() {
-    local log=$1 again=$2 installed needed
-    mapfile -t installed < <(installed_of "$(noted_all package)")
+    local log=$1 retry=$2 installed needed
+    mapfile -t installed < <(filter_installed "$(ledger_values package)")
     if [ ${#installed[@]} -gt 0 ]; then
         needed=$(packages_that_need "${installed[@]}")
         if [ -n "$needed" ]; then
@@ -118,7 +118,7 @@ purge_packages() {
         as_root env DEBIAN_FRONTEND=noninteractive apt-get -qq -y -o DPkg::Lock::Timeout=120 -o Dpkg::Use-Pty=0 \
             --allow-remove-essential purge "${installed[@]}" >>"$log" 2>&1 || {
             tail -n 12 "$log" | sed 's/^/      | /' >&2
-            fail "apt-get could not purge the packages" "$(as_root_prefix)dpkg --configure -a && $again"
+            fail "apt-get could not purge the packages" "$(as_root_prefix)dpkg --configure -a && $retry"
         }
     fi
     stop_daemons
@@ -142,17 +142,17 @@ remove_leftovers() {
             ;;
         /*) as_root rm -rf "$path" ;;
         esac
-    done < <(noted_all leftover)
+    done < <(ledger_values leftover)
     while read -r mode owner path; do
         if [ -d "$path" ]; then
             as_root chown "$owner" "$path"
             as_root chmod "$mode" "$path"
         fi
-    done < <(noted_all restore)
+    done < <(ledger_values restore)
 }
 
-# installed_of LIST: prints the listed packages that are installed or have configuration files left.
-installed_of() {
+# filter_installed LIST: prints the listed packages that are installed or have configuration files left.
+filter_installed() {
     local name status
     for name in $1; do
         status=$(dpkg-query -W -f '${db:Status-Status}' "$name" 2>/dev/null) || continue
@@ -169,7 +169,7 @@ packages_that_need() {
 # remove_accounts KIND [NAME]: removes the users or groups in the ledger, or only NAME if the ledger has it.
 remove_accounts() {
     local name
-    for name in $(noted_all "$1"); do
+    for name in $(ledger_values "$1"); do
         if [ -n "${2:-}" ] && [ "$name" != "$2" ]; then continue; fi
         if [ "$1" = user ] && getent passwd "$name" >/dev/null; then as_root userdel "$name" 2>/dev/null; fi
         if [ "$1" = group ] && getent group "$name" >/dev/null; then as_root groupdel "$name"; fi
@@ -178,9 +178,9 @@ remove_accounts() {
 
 remove_checkout_files() {
     local path
-    for path in $(noted_all venv); do rm -rf "$path"; done
+    for path in $(ledger_values venv); do rm -rf "$path"; done
     # Existing labs need the layers in .cache.
-    if noted made "$PWD/.cache" && [ ! -d .lab ]; then as_root rm -rf .cache; fi
+    if ledger_has made "$PWD/.cache" && [ ! -d .lab ]; then as_root rm -rf .cache; fi
     find . -name __pycache__ -not -path './.venv/*' -prune -exec rm -rf {} +
     # Remove the ledger last, so that an interrupted teardown can be resumed.
     rm -rf .demo

@@ -1,4 +1,4 @@
-# For promtool test rules: each alert at a time when it fires, and at one when it does not.
+# Input for `promtool test rules`. Checks each alert at a time when it fires and at a time when it does not.
 rule_files: [alerts.yml]
 tests:
   - interval: 1m
@@ -27,7 +27,7 @@ tests:
         eval_time: 65m
         exp_alerts:
           - exp_labels: {severity: warning, job: blixard, schedule: hourly}
-            exp_annotations: {summary: "Schedule hourly names a VM that is not there: renamed, perhaps"}
+            exp_annotations: {summary: "Schedule hourly names a VM that does not exist; it may have been renamed"}
       - {alertname: BlixardScheduledVmMissing, eval_time: 30m}
   - interval: 1m
     input_series:
@@ -39,7 +39,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {severity: critical, job: blixard, instance: n1}
-            exp_annotations: {summary: "n1 does not answer"}
+            exp_annotations: {summary: "n1 is unreachable"}
       - {alertname: BlixardNodeDown, eval_time: 1m}
   - interval: 1m
     input_series:
@@ -50,7 +50,7 @@ tests:
         eval_time: 4m
         exp_alerts:
           - exp_labels: {severity: critical, instance: n1}
-            exp_annotations: {summary: "n1 knows of no leader, and takes no changes"}
+            exp_annotations: {summary: "n1 has no leader and cannot accept changes"}
       - {alertname: BlixardNoLeader, eval_time: 2m}
   - interval: 1m
     input_series:
@@ -63,7 +63,7 @@ tests:
         eval_time: 20m
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1}
-            exp_annotations: {summary: "n1 has room for 1kiB more of images"}
+            exp_annotations: {summary: "n1 has only 1kiB of free space for images"}
       - {alertname: BlixardStoreNearlyFull, eval_time: 10m}
   - interval: 1m
     input_series:
@@ -74,7 +74,7 @@ tests:
         eval_time: 20m
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1}
-            exp_annotations: {summary: "n1 has a damaged image that is not being mended"}
+            exp_annotations: {summary: "n1 has a damaged image that is not being repaired"}
       - {alertname: BlixardImageDamaged, eval_time: 10m}
   - interval: 1m
     input_series:
@@ -85,7 +85,7 @@ tests:
         eval_time: 20m
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1, certificate: node}
-            exp_annotations: {summary: "The node certificate of n1 ends within 14 days"}
+            exp_annotations: {summary: "The node certificate of n1 expires within 14 days"}
       - {alertname: BlixardCertificateEnds, eval_time: 5m}
   - interval: 1m
     input_series:
@@ -97,7 +97,7 @@ tests:
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, member: n3}
-            exp_annotations: {summary: "The clock of n3 is 30 s off"}
+            exp_annotations: {summary: "The clock of n3 is off by 30 s"}
       - {alertname: BlixardClockOff, eval_time: 2m}
   - interval: 1m
     input_series:
@@ -119,7 +119,7 @@ tests:
         eval_time: 25m
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1, result: failed}
-            exp_annotations: {summary: "A VM could not be moved from n1"}
+            exp_annotations: {summary: "A VM could not be migrated from n1"}
       - {alertname: BlixardMoveFailed, eval_time: 50m}
   - interval: 1m
     input_series:
@@ -130,7 +130,7 @@ tests:
         eval_time: 8m
         exp_alerts:
           - exp_labels: {severity: critical}
-            exp_annotations: {summary: "A migration waits for a node: blixard operation list --running names the remedy"}
+            exp_annotations: {summary: "A migration is waiting for a node: blixard operation list --running shows the remedy"}
   - interval: 1m
     input_series:
       - {series: 'blixard_requests_total{instance="n1", method="StopVm", code="internal"}', values: 1x20 2x40}
@@ -140,7 +140,7 @@ tests:
         eval_time: 25m
         exp_alerts:
           - exp_labels: {severity: warning, instance: n1, method: StopVm, code: internal}
-            exp_annotations: {summary: "StopVm failed inside the daemon on n1"}
+            exp_annotations: {summary: "StopVm failed with an internal error on n1"}
       - {alertname: BlixardDefect, eval_time: 50m}
   - name: a split brain is reported at once, and once for the cluster
     interval: 1m
@@ -166,7 +166,7 @@ tests:
         eval_time: 8m
         exp_alerts:
           - exp_labels: {severity: warning, job: blixard}
-            exp_annotations: {summary: "VMs whose copies on other nodes are too old or missing: 2"}
+            exp_annotations: {summary: "VMs whose replicas are too old or missing: 2"}
       - {alertname: BlixardCopyTooOld, eval_time: 6m}
   - interval: 1m
     input_series:

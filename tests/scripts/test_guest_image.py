@@ -1,4 +1,4 @@
-"""The demo guest boots by itself, obeys its seed and its power button, and is reproducible."""
+"""Tests that the demo guest boots, runs its seed, handles the power button and is reproducible."""
 
 import hashlib
 import json
@@ -95,7 +95,7 @@ def guests(tmp_path: Path) -> Iterator[list[Guest]]:
         guest.process.wait()
 
 
-def test_runs_its_seed_and_obeys_the_power_button(
+def test_runs_its_seed_and_handles_the_power_button(
     image: Path, tmp_path: Path, guests: list[Guest]
 ) -> None:
     script = b"#!/bin/sh\necho READY $((40 + 2)) on $(hostname), $(ip -4 -o addr show eth0)\n"
@@ -110,7 +110,7 @@ def test_runs_its_seed_and_obeys_the_power_button(
     assert guest.process.wait(timeout=BOOT_TIMEOUT_S) == 0
 
 
-def test_leaves_a_seed_that_is_no_script_alone(
+def test_ignores_user_data_that_is_not_a_script(
     image: Path, tmp_path: Path, guests: list[Guest]
 ) -> None:
     seed = write_seed(tmp_path / "seed.iso", b"#cloud-config\nruncmd: []\n", b"instance-id: i-2\n")
@@ -149,7 +149,7 @@ def test_the_same_inputs_give_the_same_bytes(image: Path, tmp_path: Path) -> Non
     assert digest(again) == digest(image)
 
 
-def test_keeps_an_image_of_the_same_recipe(image: Path) -> None:
+def test_keeps_an_image_built_from_the_same_inputs(image: Path) -> None:
     before = os.stat(image)
     build(image)
     after = os.stat(image)

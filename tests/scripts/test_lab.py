@@ -1,4 +1,4 @@
-"""What scripts/lab and its inventory say to wrong arguments; no lab is needed."""
+"""Tests the error messages of scripts/lab and its inventory script. Needs no lab."""
 
 from __future__ import annotations
 
@@ -23,32 +23,35 @@ def run(script: str, *words: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.parametrize(
-    ("words", "said"),
+    ("words", "message"),
     [
-        ([], "which command?"),
+        ([], "missing command"),
         (["grow"], "unknown command grow"),
         (["up", "--size", "3"], "unknown option --size"),
-        (["up", "--hosts"], "--hosts wants a value"),
-        (["up", "--hosts", "none"], "--hosts none: a number from 1 to 99"),
-        (["up", "--rate", "100"], "--rate 100: something like 100mbit"),
-        (["up", "node1"], "up takes no node1"),
-        (["--name", "../x", "up"], "--name ../x: letters"),
-        (["kill"], "kill wants a host"),
-        (["heal", "--one-way"], "--one-way is for cut"),
-        (["status", "--hosts", "3"], "--hosts, --rate and --release are for up"),
-        (["up", "--release", "trixie,sarge"], "--release trixie,sarge: bookworm, trixie, or both"),
+        (["up", "--hosts"], "--hosts requires a value"),
+        (["up", "--hosts", "none"], "--hosts none: expected a number from 1 to 99"),
+        (["up", "--rate", "100"], "--rate 100: expected a rate such as 100mbit"),
+        (["up", "node1"], "up does not accept the argument node1"),
+        (["--name", "../x", "up"], "--name ../x: expected lower-case letters"),
+        (["kill"], "kill requires a host"),
+        (["heal", "--one-way"], "--one-way applies only to cut"),
+        (["status", "--hosts", "3"], "--hosts, --rate and --release apply only to up"),
+        (
+            ["up", "--release", "trixie,sarge"],
+            "--release trixie,sarge: expected bookworm, trixie, or both",
+        ),
     ],
 )
-def test_wrong_arguments_are_named(words: list[str], said: str) -> None:
+def test_wrong_arguments_are_named(words: list[str], message: str) -> None:
     done = run("scripts/lab", *words)
     assert (done.returncode, done.stdout) == (2, "")
-    assert said in done.stderr
+    assert message in done.stderr
 
 
-def test_without_a_lab_they_say_how_to_get_one() -> None:
+def test_without_a_lab_the_error_says_how_to_create_one() -> None:
     for done in (run("scripts/lab", "status"), run("scripts/lab", "kill", "node1")):
         assert done.returncode == 1
-        assert "there is no lab here by the name there-is-none" in done.stderr
+        assert "there is no lab named there-is-none" in done.stderr
         assert "scripts/lab --name there-is-none up" in done.stderr
     nobody = run("inventories/lab", "--list")
     assert (nobody.returncode, nobody.stdout) == (0, '{"_meta": {"hostvars": {}}}\n')

@@ -1,4 +1,4 @@
-"""The scripts' small promises: what is noted, what a failing step tells, which Python fits."""
+"""Tests the scripts' shared shell library: the ledger, step reporting and Python selection."""
 
 import subprocess
 from pathlib import Path
@@ -18,18 +18,19 @@ def bash(script: str, **environment: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_notes_a_line_once_and_finds_it_whole(tmp_path: Path) -> None:
+def test_ledger_stores_a_line_once_and_matches_complete_lines(tmp_path: Path) -> None:
     ledger = tmp_path / "demo" / "ledger"
     done = bash(
-        "note package abc; note package abc; note package a.c; noted_all package;"
-        "noted package ab || echo 'no prefix'; noted made /x || echo 'no other kind'",
+        "ledger_add package abc; ledger_add package abc; ledger_add package a.c;"
+        "ledger_values package;"
+        "ledger_has package ab || echo 'no prefix'; ledger_has made /x || echo 'no other kind'",
         LEDGER=str(ledger),
     )
     assert done.stdout.splitlines() == ["abc", "a.c", "no prefix", "no other kind"], done.stderr
     assert ledger.read_text() == "package abc\npackage a.c\n"
 
 
-def test_a_failed_step_tells_cause_log_and_next_command(tmp_path: Path) -> None:
+def test_a_failed_step_reports_cause_log_and_next_command(tmp_path: Path) -> None:
     log = tmp_path / "step.log"
     done = bash(
         f"broken() {{ echo 'a last word'; fail 'the cause' 'the next command'; }};"
@@ -80,7 +81,7 @@ def test_a_python_that_is_too_old_or_does_not_run_is_refused(tmp_path: Path) -> 
     assert bash(f"python_fits {new}").returncode == 0
 
 
-def test_setup_and_demo_refuse_arguments_they_do_not_know() -> None:
+def test_setup_and_demo_refuse_unknown_arguments() -> None:
     for script in ("setup", "demo"):
         done = subprocess.run(
             [ROOT / "scripts" / script, "--no-such-option"],
@@ -93,8 +94,8 @@ def test_setup_and_demo_refuse_arguments_they_do_not_know() -> None:
         assert "--no-such-option" in done.stderr
 
 
-def test_only_what_packages_left_is_removed(tmp_path: Path) -> None:
-    """A link counts while it leads nowhere, a directory while it is empty."""
+def test_only_package_leftovers_are_removed(tmp_path: Path) -> None:
+    """A symlink is removed only if it dangles, and a directory only if it is empty."""
     for name in ("used", "empty"):
         (tmp_path / name).mkdir()
     (tmp_path / "used" / "file").touch()

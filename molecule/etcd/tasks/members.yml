@@ -6,7 +6,7 @@
   changed_when: false
   failed_when: (units.stdout_lines == ['active', 'active']) != (inventory_hostname in members)
 
-- name: See that each member knows the same voters
+- name: Check that each member knows the same voters
   ansible.builtin.command:
     argv: "{{ etcdctl + as_client + ['member', 'list'] }}"
   register: listed

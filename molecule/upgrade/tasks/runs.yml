@@ -5,7 +5,7 @@
   register: daemon
   changed_when: false
 
-- name: See which version's files it has loaded
+- name: Check which version the daemon has loaded
   ansible.builtin.command:
     argv: [grep, -oE, "/opt/blixard/[^/]+", "/proc/{{ daemon.stdout }}/maps"]
   register: loaded

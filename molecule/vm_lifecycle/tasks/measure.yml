@@ -5,7 +5,7 @@
   register: statistics
   changed_when: false
 
-- name: See that it has what was asked for
+- name: Check that web1 has the requested resources
   ansible.builtin.assert:
     that: >-
       expected | difference(statistics.stdout.split() | map('regex_replace', '^block.[0-9]+.', '')) | length == 0

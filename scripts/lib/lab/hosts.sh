@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # The hosts of a lab. A host's writes go to hosts/NAME/disk, on top of the layers, and persist until `down`.
 
-# machine_of HOST: prints the container name, which also names the host's cgroups and veth link.
-machine_of() {
+# container_name_of HOST: prints the container name, which also names the host's cgroups and veth link.
+container_name_of() {
     echo "lab$(lab_number)-$1"
 }
 
@@ -14,10 +14,10 @@ hosts() {
 # state_of HOST: running, frozen or off.
 state_of() {
     local machine
-    machine=$(machine_of "$1")
+    machine=$(container_name_of "$1")
     if [ -z "$(group_processes "$machine")" ]; then
         echo off
-    elif frozen "$machine"; then
+    elif is_frozen "$machine"; then
         echo frozen
     else
         echo running
@@ -26,29 +26,29 @@ state_of() {
 
 # root_of HOST: prints the directory through which this machine can modify the host's files.
 root_of() {
-    if [ "$(state_of "$1")" = off ]; then echo "$STATE/hosts/$1/disk"; else echo "/proc/$(leader_of "$(machine_of "$1")")/root"; fi
+    if [ "$(state_of "$1")" = off ]; then echo "$STATE/hosts/$1/disk"; else echo "/proc/$(init_pid_of "$(container_name_of "$1")")/root"; fi
 }
 
 # in_host HOST COMMAND...: runs COMMAND as root in the host's namespaces, without using the network.
 in_host() {
     local host=$1
     shift
-    enter_booted "$(leader_of "$(machine_of "$host")")" "$@"
+    enter_container "$(init_pid_of "$(container_name_of "$host")")" "$@"
 }
 
 # release_of HOST: prints the host's Debian release. A new host gets one from RELEASES, round-robin.
 release_of() {
-    cat "$STATE/hosts/$1/release" 2>/dev/null || turn_of "$1"
+    cat "$STATE/hosts/$1/release" 2>/dev/null || assigned_release_of "$1"
 }
 
-turn_of() {
-    local turns
-    IFS=, read -ra turns <<<"$RELEASES"
-    echo "${turns[(${1#node} - 1) % ${#turns[@]}]}"
+assigned_release_of() {
+    local release_list
+    IFS=, read -ra release_list <<<"$RELEASES"
+    echo "${release_list[(${1#node} - 1) % ${#release_list[@]}]}"
 }
 
-# layers_under RELEASE: prints the lower layers of a host's disk, topmost first.
-layers_under() {
+# lower_layers RELEASE: prints the lower layers of a host's disk, topmost first.
+lower_layers() {
     case $BARE$WITH_LIBVIRT in
     yesno) layer bare "$1" ;;
     yesyes) layer base "$1" ;;
@@ -66,7 +66,7 @@ make_host() {
     install -d -m 700 "$disk"/root{,/.ssh}
     release=$(release_of "$1")
     echo "$release" >"$part/release"
-    layers_under "$release" >"$part/layers"
+    lower_layers "$release" >"$part/layers"
     if ! overlay_works "$part"; then
         rmdir "$part/work"
         xargs -d : -I LAYER cp -a LAYER/. "$disk/" < <(tr -d '\n' <"$part/layers")
@@ -86,7 +86,7 @@ make_host() {
         mkdir "$disk/etc/blixard"
         sed "s/^#accelerator = .*/accelerator = \"$(accelerator "$release")\"/" packaging/blixard.toml >"$disk/etc/blixard/blixard.toml"
     fi
-    # Guests start as soon as the host has booted, before this script can call `open_cgroups`.
+    # Guests start as soon as the host has booted, before this script can call `remount_cgroups_writable`.
     mkdir -p "$disk/etc/systemd/system/libvirtd.service.d"
     cat >"$disk/etc/systemd/system/libvirtd.service.d/lab.conf" <<'EOT'
 [Service]
@@ -103,8 +103,8 @@ overlay_works() {
     unshare --mount scripts/lib/lab/lay "$1" true 2>/dev/null
 }
 
-# put_code HOST: installs this checkout's code if the host has another version, and restarts a running daemon.
-put_code() {
+# install_code HOST: installs this checkout's code if the host has another version, and restarts a running daemon.
+install_code() {
     local root wanted
     root=$(root_of "$1") wanted=${CODE[$(release_of "$1")]}
     if [ "$(cat "$root/opt/blixard/code" 2>/dev/null)" = "${wanted##*/}" ]; then return; fi
@@ -122,7 +122,7 @@ put_code() {
 # boot_host HOST: returns immediately. Use await_host to wait for the boot.
 boot_host() {
     local directory=$STATE/hosts/$1 machine
-    machine=$(machine_of "$1")
+    machine=$(container_name_of "$1")
     cat >"$directory/disk/etc/systemd/network/10-host0.network" <<EOT
 [Match]
 Name=host0
@@ -132,7 +132,7 @@ LinkLocalAddressing=no
 EOT
     mkdir -p "$STATE/shared"
     # Use a new session, so that Ctrl-C interrupts this script and not the host.
-    boot_system "$machine" "$directory/console.log" setsid nsenter --net="$STATE/net" unshare --mount --propagation slave \
+    boot_container "$machine" "$directory/console.log" setsid nsenter --net="$STATE/net" unshare --mount --propagation slave \
         scripts/lib/lab/lay "$directory" scripts/lib/lab/run_host "$machine" \
         "${NSPAWN[@]}" --machine="$machine" --hostname="$1" --directory="$directory/root" --network-bridge=lab \
         --bind="$STATE/shared:/mnt/shared"
@@ -141,10 +141,10 @@ EOT
 # await_host HOST: waits until the host's services are running, including blixardd if it is installed.
 await_host() {
     local machine leader
-    machine=$(machine_of "$1")
+    machine=$(container_name_of "$1")
     wait_until_booted "$machine" "$STATE/hosts/$1/console.log"
-    leader=$(leader_of "$machine")
-    open_cgroups "$leader"
+    leader=$(init_pid_of "$machine")
+    remount_cgroups_writable "$leader"
     set_rate "$1"
     if ! in_host "$1" systemctl --quiet is-enabled blixardd 2>/dev/null; then return; fi
     # `systemctl start` waits for a start that is already in progress.
@@ -158,5 +158,5 @@ await_host() {
 # close when the processes die. Data that the host has written stays on its disk.
 power_off() {
     if network_exists; then in_network ip link delete "$(port_of "$1")" 2>/dev/null || true; fi
-    end_system "$(machine_of "$1")"
+    kill_container "$(container_name_of "$1")"
 }

@@ -60,19 +60,19 @@ make_layer() {
     if [ -d "$directory" ]; then return; fi
     exec {lock}>"$LAYERS/$1-$2.lock"
     flock "$lock"
-    made_once "$directory" "fill_$1" "$2"
+    build_once "$directory" "fill_$1" "$2"
     exec {lock}>&-
 }
 
 # Prunes the code layers, since every code change adds one per release. Hosts have copies, so old layers are
 # unused. Recent layers are kept, because another lab may be about to copy one.
-keep_newest_code() {
+prune_code_layers() {
     find "$LAYERS" -maxdepth 1 -type d -name 'code-*' -printf '%T@ %p\n' | sort -rn | tail -n +21 | cut -d' ' -f2- |
         while read -r directory; do rm -rf "$directory" "$directory.log"; done
 }
 
-# own_release: prints this machine's release, or bookworm on Ubuntu 22.04, whose Python is too old for Blixard.
-own_release() {
+# default_release: prints this machine's release, or bookworm on Ubuntu 22.04, whose Python is too old for Blixard.
+default_release() {
     case $(host_release) in
     jammy) echo bookworm ;;
     *) host_release ;;
@@ -120,9 +120,9 @@ fill_base() {
     empty_caches "$root"
 }
 
-# on_base RELEASE BINDS COMMAND...: runs COMMAND in the base layer, which must not change. See enter_chroot for
+# run_in_base RELEASE BINDS COMMAND...: runs COMMAND in the base layer, which must not change. See enter_chroot for
 # BINDS.
-on_base() {
+run_in_base() {
     local release=$1 binds=$2
     shift 2
     (BINDS=$binds in_chroot "$(layer base "$release")" / env PIP_NO_CACHE_DIR=1 TMPDIR=/dev/shm "$@")
@@ -136,10 +136,10 @@ tested_versions() {
 fill_wheels() {
     local binds="/srv $PWD"$'\n'"/mnt $1" pip=(/mnt/pip/bin/pip --disable-pip-version-check -q)
     mkdir -p "$1"
-    on_base "$2" "$binds" python3 -m venv /mnt/pip
+    run_in_base "$2" "$binds" python3 -m venv /mnt/pip
     # As in scripts/lib/python.sh: prefer the tested versions, and fall back to the newest.
-    on_base "$2" "$binds" "${pip[@]}" wheel --wheel-dir /mnt/wheels --constraint "/srv/$(tested_versions "$2")" '/srv[ssh]' ||
-        on_base "$2" "$binds" "${pip[@]}" wheel --wheel-dir /mnt/wheels '/srv[ssh]'
+    run_in_base "$2" "$binds" "${pip[@]}" wheel --wheel-dir /mnt/wheels --constraint "/srv/$(tested_versions "$2")" '/srv[ssh]' ||
+        run_in_base "$2" "$binds" "${pip[@]}" wheel --wheel-dir /mnt/wheels '/srv[ssh]'
     rm "$1"/wheels/blixard-*.whl
     tar -C "$1" -cf "$1/wheels.tar" wheels
     rm -r "$1"/{pip,wheels}
@@ -149,17 +149,17 @@ fill_python() {
     local binds pip=(/opt/blixard/bin/pip --disable-pip-version-check -q)
     binds="/opt $1/opt"$'\n'"/mnt $(layer wheels "$2")"
     mkdir -p "$1/opt"
-    on_base "$2" "$binds" python3 -m venv --system-site-packages /opt/blixard
-    on_base "$2" "$binds" sh -c 'tar -C /dev/shm -xf /mnt/wheels.tar && "$@" /dev/shm/wheels/*.whl' sh "${pip[@]}" install --no-index --no-deps
+    run_in_base "$2" "$binds" python3 -m venv --system-site-packages /opt/blixard
+    run_in_base "$2" "$binds" sh -c 'tar -C /dev/shm -xf /mnt/wheels.tar && "$@" /dev/shm/wheels/*.whl' sh "${pip[@]}" install --no-index --no-deps
     # Install the build backend now, so that rebuilding after a code change needs no network.
-    on_base "$2" "$binds" "${pip[@]}" install --target /opt/build hatchling
+    run_in_base "$2" "$binds" "${pip[@]}" install --target /opt/build hatchling
 }
 
 fill_code() {
     local binds
     binds="/opt $(layer python "$2")/opt"$'\n'"/srv $PWD"$'\n'"/mnt $1"
     mkdir -p "$1"/{usr/bin,etc/systemd/system/multi-user.target.wants}
-    on_base "$2" "$binds" env PYTHONPATH=/opt/build /opt/blixard/bin/pip --disable-pip-version-check -q \
+    run_in_base "$2" "$binds" env PYTHONPATH=/opt/build /opt/blixard/bin/pip --disable-pip-version-check -q \
         install --no-deps --no-index --no-build-isolation --root /mnt /srv
     ln -s /opt/blixard/bin/blixard /opt/blixard/bin/blixardd "$1/usr/bin/"
     install -m 644 packaging/systemd/blixardd.service "$1/etc/systemd/system/"
@@ -174,7 +174,7 @@ accelerator() {
     boot=$(cat /proc/sys/kernel/random/boot_id)
     if [ "$(sed -n 's/ .*//p' "$found" 2>/dev/null)" != "$boot" ]; then
         # shellcheck disable=SC2016
-        if [ -e /dev/kvm ] && on_base "$1" "/srv $PWD"$'\n''/dev/kvm /dev/kvm' bash -c 'cd /srv; . scripts/lib.sh; kvm_works'; then
+        if [ -e /dev/kvm ] && run_in_base "$1" "/srv $PWD"$'\n''/dev/kvm /dev/kvm' bash -c 'cd /srv; . scripts/lib.sh; kvm_works'; then
             echo "$boot kvm" >"$found"
         else
             echo "$boot tcg" >"$found"

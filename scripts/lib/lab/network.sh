@@ -25,7 +25,7 @@ address_of() {
 
 # port_of HOST: prints the bridge side of the host's veth link, as systemd-nspawn names it.
 port_of() {
-    echo "vb-$(machine_of "$1")"
+    echo "vb-$(container_name_of "$1")"
 }
 
 make_network() {
@@ -34,7 +34,7 @@ make_network() {
     touch "$STATE/net"
     unshare --net="$STATE/net" true
     in_network sh -c 'ip link set lo up && ip link add lab type bridge forward_delay 0 && ip link set lab up'
-    take_number
+    allocate_lab_number
     in_network sh -c 'ip link set uplink master lab && ip link set uplink up'
     ip address add "10.213.$(lab_number).1/24" dev "blixlab$(lab_number)"
     ip link set "blixlab$(lab_number)" up
@@ -50,9 +50,9 @@ table bridge lab {
 EOT
 }
 
-# take_number: reuses the lab's previous number, or takes the first that no other lab or route uses. Creating
+# allocate_lab_number: reuses the lab's previous number, or takes the first that no other lab or route uses. Creating
 # the link claims the number atomically.
-take_number() {
+allocate_lab_number() {
     local number
     for number in $(cat "$STATE/number" 2>/dev/null) {0..255}; do
         if ip -4 route show to match "10.213.$number.0/24" | grep -qv ^default; then continue; fi
@@ -71,8 +71,8 @@ remove_network() {
     rm -f "$STATE/net"
 }
 
-# cut_off FROM TO: drops all traffic from FROM to TO.
-cut_off() {
+# drop_traffic FROM TO: drops all traffic from FROM to TO.
+drop_traffic() {
     in_network nft add element bridge lab cuts "{ \"$(port_of "$1")\" . \"$(port_of "$2")\" }"
 }
 
@@ -93,7 +93,7 @@ set_rate() {
     local rate
     rate=$(rate)
     limit "$rate" "$(port_of "$1")" in_network
-    limit "$rate" host0 nsenter --target "$(leader_of "$(machine_of "$1")")" --net
+    limit "$rate" host0 nsenter --target "$(init_pid_of "$(container_name_of "$1")")" --net
 }
 
 # rate: prints the current bandwidth limit, or "none".

@@ -4,7 +4,7 @@
 do_status() {
     local host cuts format='%-7s %-13s %-8s %-21s %-9s %s\n'
     cuts=$(cuts)
-    ask_nodes
+    query_roles
     # shellcheck disable=SC2059 # the format is the table's
     {
         printf "$format" HOST ADDRESS STATE BLIXARD DEBIAN FAULTS
@@ -16,8 +16,8 @@ do_status() {
     if [ "$(rate)" != none ]; then echo "bandwidth limit per host and direction: $(rate)"; fi
 }
 
-# ask_nodes: queries all nodes in parallel and writes each reply to a file.
-ask_nodes() {
+# query_roles: queries all nodes in parallel and writes each reply to a file.
+query_roles() {
     local host
     for host in $(hosts); do role_of "$host" >"$STATE/hosts/$host/role" & done
     wait

@@ -36,7 +36,7 @@ is_running() {
     [ -f "$STATE/pid" ] && [ "/proc/$(<"$STATE/pid")/cwd" -ef "$STATE" ]
 }
 
-need_running() {
+require_running() {
     if is_running; then return; fi
     cat "$STATE/qemu.log" >&2 || true
     fail "the real host's QEMU is not running" "scripts/real-host up"
@@ -47,7 +47,7 @@ write_ssh_config() {
     local port=
     until [ -n "$port" ]; do
         sleep 0.5
-        need_running
+        require_running
         port=$(ss -Hltnp | sed -n "s/.* 127\.0\.0\.1:\([0-9]*\) .*pid=$(<"$STATE/pid"),.*/\1/p")
     done
     if [ ! -f "$STATE/key" ]; then install -m 600 "$1" "$STATE/key"; fi
@@ -72,7 +72,7 @@ resume() {
     local line=
     until [[ $line == *running* ]]; do
         sleep 0.5
-        need_running
+        require_running
         printf '%s\n' cont 'info status' 1<>"$STATE/monitor.in"
         line=$(timeout 10 grep -a -m 1 'VM status' "$STATE/monitor.out" || true)
     done
@@ -94,7 +94,7 @@ connect() {
     disconnect
     until run_ssh -o ConnectTimeout=120 -o StreamLocalBindUnlink=yes -fNM \
         -L ./api.sock:/run/blixard/api.sock real-host </dev/null >>"$STATE/ssh.log" 2>&1; do
-        need_running
+        require_running
         if [ "$SECONDS" -gt "$deadline" ]; then fail "no ssh login within $BOOT_SECONDS s" "less $STATE/console.log"; fi
         sleep 3
     done

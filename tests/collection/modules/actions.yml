@@ -1,9 +1,9 @@
 ---
-- name: Use what the action plugins add
+- name: Exercise the features of the action plugins
   hosts: all
   gather_facts: false
   tasks:
-    - name: Give an unknown option
+    - name: Pass an unknown option
       blixard.core.vm: {name: a, cpu: 2}
       register: it
       failed_when: "'Unsupported parameters for (blixard.core.vm) module: cpu.' not in it.msg"
@@ -47,12 +47,12 @@
       register: it
       failed_when: it is failed or it is changed
 
-    - name: Give an option and its alias
+    - name: Pass both an option and its alias
       blixard.core.vm: {name: a, vcpus: 1, cores: 2}
       register: it
       failed_when: "'vcpus is set more than once' not in it.msg"
 
-    - name: Give URLs with secrets
+    - name: Pass URLs that contain secrets
       blixard.core.image:
         name: gone
         state: absent
@@ -87,12 +87,12 @@
     - name: Copy a file from a vault
       blixard.core.vm_copy: {name: a, src: vaulted, dest: /etc/key}
 
-    - name: Find it decrypted
+    - name: Check that the file was copied decrypted
       blixard.core.vm_copy: {name: a, content: "{{ lookup('env', 'SECRET') }}", dest: /etc/key}
       register: it
       failed_when: it is failed or it is changed
 
-    - name: Forget no_log
+    - name: Create a token without no_log
       blixard.core.token: {name: logged, role: viewer}
       register: it
       failed_when: "'set no_log' not in it.msg"

@@ -1,9 +1,9 @@
 ---
-- name: What works in a guest without Python
+- name: Run tasks that need no Python in the guest
   hosts: all
   gather_facts: false
   tasks:
-    - name: Output, errors and the exit code arrive apart
+    - name: Standard output, standard error and the exit code are reported separately
       ansible.builtin.raw: pwd; echo wrong >&2; exit 3
       register: seen
       failed_when: "[seen.stdout_lines, seen.stderr_lines, seen.rc] != [['/root'], ['wrong'], 3]"
@@ -24,7 +24,7 @@
       register: seen
       failed_when: seen.stdout | trim != 'alice'
 
-    - name: A command may be longer than one call takes
+    - name: A command may exceed the size limit of one call
       ansible.builtin.raw: printf {{ 'x' * 70000 }} | wc -c
       register: seen
       failed_when: seen.stdout | int != 70000
@@ -36,6 +36,6 @@
       register: seen
       ignore_errors: true
 
-    - name: That fails the task and names the variable
+    - name: The timeout fails the task, and the message names the variable
       ansible.builtin.assert:
         that: "'ansible_blixard_command_timeout' in seen.msg"

@@ -1,16 +1,16 @@
 ---
-- name: What needs Python in the guest
+- name: Run tasks that need Python in the guest
   hosts: all
   gather_facts: false
   vars:
     ansible_python_interpreter: /usr/bin/python3
   tasks:
-    - name: A pipelined module is one call
+    - name: A pipelined module takes one call
       ansible.builtin.ping:
       vars:
         ansible_blixard_caller: pipelined
 
-    - name: A module may be longer than one call takes
+    - name: A module may exceed the size limit of one call
       ansible.builtin.command:
         cmd: wc -c
         stdin: "{{ 'x' * 1100000 }}"
@@ -28,13 +28,13 @@
       register: seen
       failed_when: seen.stdout != 'alice'
 
-    - name: A file goes in
+    - name: A file is copied into the guest
       ansible.builtin.copy:
         src: "{{ here }}/sent"
         dest: /root/a file
         mode: "0640"
 
-    - name: It comes back, by a relative path
+    - name: The file is fetched back by a relative path
       ansible.builtin.fetch:
         src: a file
         dest: "{{ here }}/fetched"
