@@ -1,5 +1,5 @@
 ---
-# Bare hosts of Debian 12 and 13 become a cluster by playbooks/bootstrap.yml, which grows by one.
+# playbooks/bootstrap.yml forms a cluster from bare Debian 12 and 13 hosts, then adds a fourth host.
 #   PATH=$PWD/.venv/bin:$PATH molecule test -s bootstrap
 prerun: false
 ansible:
@@ -8,7 +8,7 @@ ansible:
     LAB_OPTIONS: --bare --release trixie,bookworm
     BLIXARD_ENDPOINT: ssh://node1,ssh://node2,ssh://node3
     PATH: ${MOLECULE_PROJECT_DIRECTORY}/molecule/shared/bin:${PATH}
-    ANSIBLE_INVENTORY_PLUGIN_SCRIPT_STDERR: "false" # before create and after destroy there is no lab
+    ANSIBLE_INVENTORY_PLUGIN_SCRIPT_STDERR: "false" # the lab does not exist before create or after destroy
   cfg:
     defaults:
       collections_path: ${MOLECULE_PROJECT_DIRECTORY}

@@ -1,5 +1,6 @@
 ---
-# blixard_consensus: etcd on Debian 12 and 13: a fourth host, a removal, a rolling run, a restored backup.
+# Tests blixard_consensus: etcd on Debian 12 and 13: adding and removing a host, a rolling reboot, and a
+# restore.
 #   PATH=$PWD/.venv/bin:$PATH molecule test -s etcd
 prerun: false
 ansible:
@@ -8,7 +9,7 @@ ansible:
     LAB_OPTIONS: --bare --with-libvirt --release trixie,bookworm
     BLIXARD_ENDPOINT: ssh://node1,ssh://node2,ssh://node3
     PATH: ${MOLECULE_PROJECT_DIRECTORY}/molecule/shared/bin:${PATH}
-    ANSIBLE_INVENTORY_PLUGIN_SCRIPT_STDERR: "false" # before create and after destroy there is no lab
+    ANSIBLE_INVENTORY_PLUGIN_SCRIPT_STDERR: "false" # the lab does not exist before create or after destroy
     ANSIBLE_PIPELINING: "true"
   cfg:
     defaults:

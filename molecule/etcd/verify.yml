@@ -1,14 +1,14 @@
 ---
-- name: Look at etcd
+- name: Verify etcd
   hosts: node1,node2,node3
   gather_facts: false
   tasks:
-    - name: See who its members are
+    - name: Check the etcd membership
       ansible.builtin.import_tasks: tasks/members.yml
       vars:
         members: [node1, node2, node3]
 
-    - name: See that it has the cluster's log, and a live key of this host's daemon
+    - name: Check that etcd has the cluster's log and the liveness key of this host's daemon
       ansible.builtin.command:
         argv: "{{ etcdctl + as_client + ['get', '--prefix', '--keys-only', '/blixard/'] }}"
       register: found
@@ -16,13 +16,13 @@
       failed_when: >-
         '/blixard/log/' not in found.stdout or '/blixard/live/nodes/' ~ inventory_hostname not in found.stdout
 
-    - name: See that the daemon keeps no log of its own
+    - name: Check that the daemon keeps no log of its own
       ansible.builtin.stat:
         path: /var/lib/blixard/raft
       register: own
       failed_when: own.stat.exists
 
-    - name: See that a client's certificate opens the clients' port alone, and nothing opens one without
+    - name: Check that a client certificate is valid only on the client port, and that every port requires one
       ansible.builtin.command:
         argv: "{{ ['curl', '--http1.1', '--fail', '--cacert', files ~ 'ca.pem', item.url ~ '/version'] + shown }}"
       vars:
@@ -42,23 +42,23 @@
       changed_when: false
       failed_when: (asked.rc == 0) != item.opens
 
-    - name: See that it compacts its history
+    - name: Check that etcd compacts its history
       ansible.builtin.command:
         argv: [journalctl, --quiet, --unit, etcd.service, --grep, 'auto-compaction-retention":"1h0m0s']
       changed_when: false
 
-    - name: See that only their owners can read the keys
+    - name: Check that only their owners can read the keys
       ansible.builtin.command:
         argv: [find, /etc/blixard/etcd, -name, "*.key", -perm, "600"]
       register: private
       changed_when: false
       failed_when: private.stdout_lines | length != 3
 
-    - name: See that no key or token is in the journal, and no token in a file
+    - name: Check that no key or token is in the journal, and no token in a file
       ansible.builtin.command:
         argv: "{{ item }}"
       loop:
-        - [journalctl, --quiet, --grep, "PRIVATE[ ]KEY|{{ token }}"] # so that it does not find this task
+        - [journalctl, --quiet, --grep, "PRIVATE[ ]KEY|{{ token }}"] # [ ] avoids matching this task
         - [grep, -rahsoE, "{{ token }}", /etc, /root, /run/systemd/system]
       loop_control:
         label: "{{ item[0] }}"

@@ -1,5 +1,5 @@
 ---
-# An image reaches all hosts, and a host gets one from its peer while the origin is off.
+# An image is distributed to all hosts, and a host fetches an image from a peer while the origin is powered off.
 #   PATH=$PWD/.venv/bin:$PATH molecule test -s image_p2p
 prerun: false
 ansible:
@@ -8,7 +8,7 @@ ansible:
     LAB_OPTIONS: --release trixie
     BLIXARD_ENDPOINT: ssh://node1,ssh://node2,ssh://node3
     PATH: ${MOLECULE_PROJECT_DIRECTORY}/molecule/shared/bin:${PATH}
-    ANSIBLE_INVENTORY_PLUGIN_SCRIPT_STDERR: "false" # before create and after destroy there is no lab
+    ANSIBLE_INVENTORY_PLUGIN_SCRIPT_STDERR: "false" # the lab does not exist before create or after destroy
     ANSIBLE_PIPELINING: "true"
   cfg:
     defaults:

@@ -1,5 +1,5 @@
 ---
-# The leader's host loses power, the cluster goes on, and the host comes back.
+# The leader's host loses power, the cluster stays available, and the host rejoins.
 #   PATH=$PWD/.venv/bin:$PATH molecule test -s node_failure
 prerun: false
 ansible:
@@ -8,7 +8,7 @@ ansible:
     LAB_OPTIONS: --release trixie
     BLIXARD_ENDPOINT: ssh://node1,ssh://node2,ssh://node3
     PATH: ${MOLECULE_PROJECT_DIRECTORY}/molecule/shared/bin:${PATH}
-    ANSIBLE_INVENTORY_PLUGIN_SCRIPT_STDERR: "false" # before create and after destroy there is no lab
+    ANSIBLE_INVENTORY_PLUGIN_SCRIPT_STDERR: "false" # the lab does not exist before create or after destroy
     ANSIBLE_PIPELINING: "true"
   cfg:
     defaults:

@@ -1,23 +1,23 @@
 # shellcheck shell=bash
-# A bare Debian: made once with debootstrap, with a fresh writable layer for each use.
-# Runs as root, in a mount namespace of its own.
+# A minimal Debian system, built once with debootstrap. Each run gets a fresh writable layer.
+# Runs as root, in a private mount namespace.
 
 CACHE=$(realpath -m "${CLEAN_CHECK_CACHE:-.cache/clean-check}")
 readonly CACHE
 readonly CHECKOUT=/srv/blixard # inside the bare system
 readonly GROUP=clean-check-$$  # the booted system's cgroup
-WORK=                          # this use's directory
-CHROOT=                        # the process of unshare, while it runs
+WORK=                          # this run's directory
+CHROOT=                        # the PID of unshare, while it runs
 
-# bare_debian RELEASE HOST: makes what HOST needs unless it is there, and prints its directory.
+# bare_debian RELEASE HOST: builds the system for the host kind HOST if it is missing, and prints its directory.
 bare_debian() {
     local base=$CACHE/$1
     mkdir -p "$CACHE"
     {
-        made_once "$base" bootstrap clean-check "$1"
+        build_once "$base" bootstrap clean-check "$1"
         case $2 in
-        nspawn) made_once "$base-nspawn" copy_with "$base" systemd systemd-sysv dbus ;;
-        sudo) made_once "$base-sudo" copy_with "$base" sudo ;;
+        nspawn) build_once "$base-nspawn" copy_with "$base" systemd systemd-sysv dbus ;;
+        sudo) build_once "$base-sudo" copy_with "$base" sudo ;;
         esac
     } >&2
     case $2 in
@@ -35,15 +35,15 @@ copy_with() {
         chroot "$root" useradd --create-home --shell /bin/bash admin
         echo 'admin ALL=(ALL) NOPASSWD: ALL' >"$root/etc/sudoers.d/admin"
         chmod 440 "$root/etc/sudoers.d/admin"
-        # Debian's sudo makes it at the first use; it is no leftover of ours.
+        # Debian's sudo creates this file on first use. Create it now, so that it is not reported as a leftover.
         install -o 1000 -g 1000 -m 644 /dev/null "$root/home/admin/.sudo_as_admin_successful"
     fi
     empty_caches "$root"
 }
 
-# lay_root BASE: a writable system over BASE in $WORK/root. Overlayfs cannot lie on every
-# file system (another overlay, for one); then it is a copy.
-lay_root() {
+# mount_root BASE: mounts a writable overlay of BASE at $WORK/root. Falls back to a copy on file systems that
+# overlayfs does not support, such as another overlay.
+mount_root() {
     mkdir "$WORK/root" "$WORK/upper" "$WORK/overlay"
     mount -t overlay -o "lowerdir=$1,upperdir=$WORK/upper,workdir=$WORK/overlay" overlay "$WORK/root" 2>/dev/null ||
         cp -a "$1/." "$WORK/root/"
@@ -72,9 +72,9 @@ run_in_chroot() {
     return "$status"
 }
 
-# The end of unshare ends the chroot's first process, and with it all of them; TERM it holds back.
+# Killing unshare kills the chroot's PID 1 and thus all its processes. Use KILL, because unshare blocks TERM.
 stop_chroot() {
-    # With a number: in a trap, a bare return gives the status from before the trap.
+    # Return 0 explicitly: in a trap, a bare return gives the status from before the trap.
     if [ -z "$CHROOT" ]; then return 0; fi
     kill -KILL "$CHROOT" 2>/dev/null || true
     wait "$CHROOT" 2>/dev/null || true
@@ -83,23 +83,23 @@ stop_chroot() {
 # run_booted COMMAND...: boots the system with systemd-nspawn and runs COMMAND in it.
 run_booted() {
     local environment leader status=0
-    mapfile -t environment < <(inside_environment)
-    boot_system "$GROUP" "$WORK/console.log" "${NSPAWN[@]}" --machine=clean-check --directory="$WORK/root"
+    mapfile -t environment < <(clean_environment)
+    boot_container "$GROUP" "$WORK/console.log" "${NSPAWN[@]}" --machine=clean-check --directory="$WORK/root"
     wait_until_booted "$GROUP" "$WORK/console.log"
-    leader=$(leader_of "$GROUP")
-    open_cgroups "$leader"
-    enter_booted "$leader" env -i --chdir="$CHECKOUT" "${environment[@]}" "$@" </dev/null || status=$?
+    leader=$(init_pid_of "$GROUP")
+    remount_cgroups_writable "$leader"
+    enter_container "$leader" env -i --chdir="$CHECKOUT" "${environment[@]}" "$@" </dev/null || status=$?
     return "$status"
 }
 
-# SIGRTMIN+4 is systemd's word for power off.
+# SIGRTMIN+4 tells systemd to power off.
 stop_booted() {
     local leader
-    leader=$(leader_of "$GROUP")
+    leader=$(init_pid_of "$GROUP")
     if [ -n "$leader" ]; then kill -s RTMIN+4 "$leader"; fi
     for _ in $(seq 150); do
         if [ -z "$(group_processes "$GROUP")" ]; then break; fi
         sleep 0.1
     done
-    end_system "$GROUP"
+    kill_container "$GROUP"
 }

@@ -28,7 +28,7 @@ def test_a_target_holds_by_its_comparison(op: str, below: bool, equal: bool, abo
 
 
 def test_what_is_no_comparison_is_refused() -> None:
-    with pytest.raises(ValueError, match="'==' is no comparison"):
+    with pytest.raises(ValueError, match="'==' is not a comparison operator"):
         target(1, "==", 1)
 
 

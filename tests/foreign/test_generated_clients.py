@@ -20,7 +20,7 @@ PRINTED = f"""\
 shared example:1, a disk of {SIZE} bytes
 uploaded example:2
 web1 running
-its console speaks
+the console has output
 web1 stopped
 not_found, name: there is no VM web1
 """

@@ -41,7 +41,7 @@ def test_a_playbook_outlives_the_leader_and_a_guest_moves() -> None:
     lab = Lab("demo")
     try:
         said = demo("--hosts", "3")
-        assert "node1, which led the cluster, has lost its power" in said
+        assert "powered off the leader, node1" in said
         assert "changed=2 failed=0" in said
         parts = [line.split()[2:4] for line in lab.status().values()]
         assert sorted(parts) == [["off", "-"], ["running", "follower"], ["running", "leader"]]
@@ -53,7 +53,7 @@ def test_a_playbook_outlives_the_leader_and_a_guest_moves() -> None:
         assert moves(lab, moved[1]) == [(moved[1], "completed")]
         again = demo("--hosts", "3")
         assert "changed=0 failed=0" in again
-        assert "lost its power" not in again
+        assert "powered off the leader" not in again
         assert moves(lab, moved[1]) == [(moved[1], "completed")], "it does not move again"
         assert all(" running " in line for line in lab.status().values())
     finally:

@@ -97,7 +97,7 @@ def test_each_host_has_its_own_debian(lab: Lab) -> None:
     assert found == ["trixie", "bookworm"]
     assert [line.split()[-1] for line in lab.status().values()] == found
     refused = lab.attempt("up", "--release", "bookworm")
-    assert "node1 has trixie, and keeps it" in refused.stderr
+    assert "node1 runs trixie, and its release cannot be changed" in refused.stderr
 
 
 def test_up_again_changes_nothing(lab: Lab) -> None:
@@ -168,7 +168,7 @@ def test_a_cut_loses_packets_in_the_directions_it_names(lab: Lab) -> None:
     lab("cut", "node1", "node2", "--one-way")
     assert reaches("node1", "node2") == (False, False)
     assert reaches("node2", "node1") == (True, False)
-    assert lab.status()["node1"].endswith("does not reach node2")
+    assert lab.status()["node1"].endswith("cannot send to node2")
     lab("cut", "node1")
     assert reaches("node2", "node1") == (False, False)
     assert lab.status()["node1"].endswith("cut from node2")

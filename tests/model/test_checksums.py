@@ -54,13 +54,13 @@ def test_what_is_read(text: str, digits: str) -> None:
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        (A[:-1], "63 hexadecimal digits are no checksum"),
-        (f"sha512:{A}", "64 hexadecimal digits are no sha512"),
-        (MD5, "that is MD5"),
-        (f"{A[:40]}  {NAME}", "that is SHA1"),
-        ("<html>Not Found</html>", "holds no checksum"),
-        (f"{A}  one.img\n{B}  two.img", f"none is '{NAME}'"),
-        (f"{A}  a/{NAME}\n{B}  b/{NAME}", "2 checksums for the file"),
+        (A[:-1], "63 hexadecimal digits are not a valid checksum"),
+        (f"sha512:{A}", "64 hexadecimal digits are not a valid sha512"),
+        (MD5, "MD5 checksums are not accepted"),
+        (f"{A[:40]}  {NAME}", "SHA1 checksums are not accepted"),
+        ("<html>Not Found</html>", "contains no checksum"),
+        (f"{A}  one.img\n{B}  two.img", f"none of them is named '{NAME}'"),
+        (f"{A}  a/{NAME}\n{B}  b/{NAME}", "2 different checksums for the file"),
     ],
 )
 def test_what_is_refused(text: str, why: str) -> None:

@@ -1,10 +1,10 @@
 # shellcheck shell=bash
-# What a person sees of a lab.
+# The output of `scripts/lab status`.
 
 do_status() {
     local host cuts format='%-7s %-13s %-8s %-21s %-9s %s\n'
     cuts=$(cuts)
-    ask_nodes
+    query_roles
     # shellcheck disable=SC2059 # the format is the table's
     {
         printf "$format" HOST ADDRESS STATE BLIXARD DEBIAN FAULTS
@@ -13,11 +13,11 @@ do_status() {
                 "$(cat "$STATE/hosts/$host/release" 2>/dev/null || echo -)"                 "$(faults_of "$host" "$cuts")"
         done
     } | sed 's/ *$//'
-    if [ "$(rate)" != none ]; then echo "each host sends and receives at most $(rate)"; fi
+    if [ "$(rate)" != none ]; then echo "bandwidth limit per host and direction: $(rate)"; fi
 }
 
-# ask_nodes: all at once; each answer in a file.
-ask_nodes() {
+# query_roles: queries all nodes in parallel and writes each reply to a file.
+query_roles() {
     local host
     for host in $(hosts); do role_of "$host" >"$STATE/hosts/$host/role" & done
     wait
@@ -33,7 +33,7 @@ role_of() {
     fi
 }
 
-# faults_of HOST CUTS: in words.
+# faults_of HOST CUTS: describes the network partitions that affect HOST.
 faults_of() {
     local from to both=() out=() in=()
     while read -r from to; do
@@ -47,7 +47,7 @@ faults_of() {
     done <<<"$2"
     {
         if [ ${#both[@]} -gt 0 ]; then echo "cut from ${both[*]}"; fi
-        if [ ${#out[@]} -gt 0 ]; then echo "does not reach ${out[*]}"; fi
-        if [ ${#in[@]} -gt 0 ]; then echo "does not hear ${in[*]}"; fi
+        if [ ${#out[@]} -gt 0 ]; then echo "cannot send to ${out[*]}"; fi
+        if [ ${#in[@]} -gt 0 ]; then echo "cannot receive from ${in[*]}"; fi
     } | paste -sd, | sed 's/,/, /g'
 }

@@ -8,8 +8,8 @@ readonly BOOT_SECONDS=3600 # a boot takes two minutes of CPU time, and the machi
 #
 # The CPU is emulated with AMD's virtualization extensions, so the host has a working KVM on any machine.
 # A Linux guest on that KVM panics if it uses XSAVE, so the CPU has neither XSAVE nor what depends on it.
-# With -icount the host's clock counts instructions: no timeout inside expires because this machine is
-# busy. In return that clock falls behind.
+# With -icount, the host's clock counts instructions, so no timeout inside the host expires because this machine
+# is busy. The drawback is that the host's clock falls behind.
 start_qemu() {
     local disk
     disk=$(layer disk "$RELEASE")
@@ -31,23 +31,23 @@ start_qemu() {
     write_ssh_config "$disk/key"
 }
 
-# The process id alone could be another program's by now, after a reboot of this machine.
+# Also check the working directory: after a reboot of this machine, the PID may belong to another program.
 is_running() {
     [ -f "$STATE/pid" ] && [ "/proc/$(<"$STATE/pid")/cwd" -ef "$STATE" ]
 }
 
-need_running() {
+require_running() {
     if is_running; then return; fi
     cat "$STATE/qemu.log" >&2 || true
     fail "the real host's QEMU is not running" "scripts/real-host up"
 }
 
-# write_ssh_config KEY: the kernel has chosen a free port for QEMU.
+# write_ssh_config KEY: finds the free port that the kernel assigned to QEMU, and writes ssh_config.
 write_ssh_config() {
     local port=
     until [ -n "$port" ]; do
         sleep 0.5
-        need_running
+        require_running
         port=$(ss -Hltnp | sed -n "s/.* 127\.0\.0\.1:\([0-9]*\) .*pid=$(<"$STATE/pid"),.*/\1/p")
     done
     if [ ! -f "$STATE/key" ]; then install -m 600 "$1" "$STATE/key"; fi
@@ -72,13 +72,13 @@ resume() {
     local line=
     until [[ $line == *running* ]]; do
         sleep 0.5
-        need_running
+        require_running
         printf '%s\n' cont 'info status' 1<>"$STATE/monitor.in"
         line=$(timeout 10 grep -a -m 1 'VM status' "$STATE/monitor.out" || true)
     done
 }
 
-# run_ssh ARGUMENT...: with relative paths, because the path of a Unix socket has 107 bytes at most.
+# run_ssh ARGUMENT...: uses relative paths, because a Unix socket path is limited to 107 bytes.
 run_ssh() {
     (cd "$STATE" && exec ssh -F ssh_config "$@")
 }
@@ -94,7 +94,7 @@ connect() {
     disconnect
     until run_ssh -o ConnectTimeout=120 -o StreamLocalBindUnlink=yes -fNM \
         -L ./api.sock:/run/blixard/api.sock real-host </dev/null >>"$STATE/ssh.log" 2>&1; do
-        need_running
+        require_running
         if [ "$SECONDS" -gt "$deadline" ]; then fail "no ssh login within $BOOT_SECONDS s" "less $STATE/console.log"; fi
         sleep 3
     done
@@ -105,7 +105,7 @@ disconnect() {
     rm -f "$STATE/ssh"
 }
 
-# A failed unit is for the tests to judge.
+# A failed unit is not an error here. The tests check for failed units.
 await_boot() {
     connect
     on_host 'systemctl is-system-running --wait || systemctl --failed'
