@@ -25,6 +25,7 @@ BENCHMARKS: Mapping[str, str] = {
     "ansible_200": "bench.ansible_200",
     "api": "bench.api",
     "backup": "bench.backup",
+    "cli": "bench.cli",
     "convert": "bench.convert",
     "daemon": "bench.daemon",
     "delta": "bench.delta",

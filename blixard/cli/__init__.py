@@ -1,12 +1,13 @@
 """The ``blixard`` command line, built with typer on the public client library.
 
-Each command group has its own module, and the ``..._views`` modules format results. Start with
-`blixard.cli.main` for the command tree, and `blixard.cli.vm.power` for typical commands. The
-docstring of a command function is its ``--help`` text.
+Commands are grouped in packages by subject, and `blixard.cli.views` formats results. Start with
+`blixard.cli.tree` for the command tree, and `blixard.cli.vm.power` for typical commands. The
+docstring of a command function is its ``--help`` text: a summary of at most 60 characters that
+begins with a verb, further paragraphs, and an ``Examples:`` block.
 
 ``blixard vm start web1`` takes these steps:
 
-1. `blixard.cli.main` builds the command tree, and typer parses the arguments.
+1. `blixard.cli.loader` imports the module that the tree names, and typer parses the arguments.
 2. `blixard.cli.base.options` merges the shared options, and asks for confirmation if required.
 3. `blixard.cli.base.runner` runs the command's coroutine with a `blixard.cli.base.session.Session`.
 4. The command calls `start_vm` on the session's client, and waits until the VM is running.

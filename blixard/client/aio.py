@@ -92,8 +92,9 @@ class AsyncClient(
         credentials = Credentials(token=token, ca_file=ca_file, caller=caller, cert_file=cert_file)
         addresses = parse_all(endpoint)
         check_searches(addresses, credentials)
+        # With `wire`, no other transport is used, so none is opened or imported.
         self._endpoints = Failover(
-            addresses, lambda address: open_wire(address, credentials), ask_members=members
+            addresses, lambda address: wire or open_wire(address, credentials), ask_members=members
         )
         super().__init__(
             Caller(wire or self._endpoints, retry or RetryPolicy()),

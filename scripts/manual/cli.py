@@ -1,85 +1,198 @@
-"""Generates blixard(1) from the command tree."""
+"""Generates blixard(1) and the CLI reference from the command tree."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Any
 
+from blixard.cli.base.help import GENERAL, HelpPage, Rows
 from blixard.cli.main import build
 from manual.roff import Page
 
 EXITS = {
-    "0": "Done.",
-    "1": "The operation failed; status found a daemon that is not ready; doctor found a fault.",
-    "2": "The command line or its settings cannot be used.",
-    "3": "The daemon cannot be reached.",
-    "4": "Not authenticated, or not permitted.",
-    "130": "Interrupted.",
-    "141": "The reader of standard output went away.",
+    "0": "Success.",
+    "1": "The operation failed, or a check such as status or doctor found a problem.",
+    "2": "The command line or its settings are invalid.",
+    "3": "The daemon is unreachable, or cannot serve the call, for example without quorum.",
+    "4": "Authentication failed, or permission was denied.",
+    "130": "Interrupted by Ctrl-C.",
+    "141": "The reader of standard output closed the pipe.",
 }
-EXAMPLES = (
-    "blixard image import debian.qcow2 --name debian --version 12",
-    "blixard vm create web1 --image debian:12 --memory 2GiB --disk 20GiB",
-    "blixard vm list --output json",
-    "blixard vm stop web1 && blixard vm delete web1 --yes",
-    "blixard doctor",
+ENVIRONMENT = {
+    "BLIXARD_ENDPOINT": "Default for --endpoint.",
+    "BLIXARD_TOKEN": "Default for --token.",
+    "BLIXARD_CA_FILE": "Default for --ca-file.",
+    "BLIXARD_CERT_FILE": "A client certificate from 'blixard cert create', which replaces the "
+    "token for https and quic.",
+    "BLIXARD_CALLER": "A name for the caller in the audit log, such as 'AWX job 42'.",
+    "BLIXARD_SOURCE_PASSWORD": "The password for 'blixard image import --user'.",
+}
+DESCRIPTION = (
+    "blixard is the command-line client of blixardd's API. By default it connects to the daemon "
+    "on the local host through /run/blixard/api.sock. Use --endpoint to connect to another node."
 )
-_NO_BRACES = str.maketrans("", "", "{}")
+GLOBAL_OPTIONS = (
+    "The connection options, --output and --quiet are accepted before or after a command's name. "
+    "Every command accepts -h and --help."
+)
+CONVENTIONS = {
+    "Output": "Results go to standard output. Errors, hints, progress and prompts go to standard "
+    "error. JSON and YAML output have the API's field names.",
+    "Values": "Sizes are binary, such as 512MiB, 2G or 1.5GiB, and a bare number means MiB. "
+    "Durations are written like 90s, 5m, 12h or 30d, and a bare number means seconds.",
+    "Confirmation": "A command that has --yes asks for confirmation on a terminal, and requires "
+    "--yes elsewhere. A dry run never asks.",
+    "Several names": "A command that changes several resources first checks that all of them "
+    "exist, and changes nothing otherwise. The exception is 'blixard vm backup create', which "
+    "still backs up the VMs that exist.",
+    "Watching": "With --watch, a list is polled and printed again whenever it changes. A terminal "
+    "is redrawn. In a pipe, an empty line separates the tables, each JSON document is one line, "
+    "and each YAML document begins with three hyphens. The watch continues while the daemon is "
+    "temporarily unreachable.",
+}
+EXEC_EXIT = "The exception is 'blixard vm exec', which exits with the guest program's exit code."
+
+_CODE = re.compile(
+    r"(?<!\w)'([^']+)'(?!\w)|(?<![\w-])(--[a-z][a-z0-9-]*|docs/[\w/-]+\.md|https?://[\w:]+)"
+)
+_MARKUP = re.compile(r"[\\`*<>|\[\]]")
 
 
 def page() -> str:
-    """Return the page as roff."""
-    root = build()
-    context = root.make_context("blixard", [], resilient_parsing=True)
-    out = Page("blixard", 1, "work with a Blixard cluster: VMs, images, tokens")
+    """Return the man page as roff."""
+    (_, root), *commands = _pages()
+    out = Page("blixard", 1, "manage the VMs, images and nodes of a Blixard cluster")
     out.section("SYNOPSIS")
-    out.paragraph("blixard [OPTIONS] COMMAND [ARGUMENTS]")
+    out.paragraph(root.usage)
     out.section("DESCRIPTION")
-    out.paragraph(
-        "blixard is a client of blixardd's API. By default it calls the daemon of the host it "
-        "runs on, over /run/blixard/api.sock; --endpoint or the environment names another."
-    )
+    out.paragraph(DESCRIPTION)
     out.section("OPTIONS")
-    out.paragraph("These stand before the command or after it.")
-    _parameters(out, root, context)
+    out.paragraph(GLOBAL_OPTIONS)
+    _entries(out, _global_options(root))
     out.section("COMMANDS")
-    for command, below in _leaves(root, context):
-        out.subsection(below.command_path)
-        pieces = " ".join(command.collect_usage_pieces(below))
-        out.paragraph(f"{below.command_path} {pieces.translate(_NO_BRACES)}")
-        out.paragraph(command.help or "")
-        _parameters(out, command, below)
-    out.section("VALUES")
-    out.paragraph(
-        "Sizes are binary: 512MiB, 2G, 1.5GiB; a bare number means MiB. Times are 90s, 5m, 12h, "
-        "30d; a bare number means seconds."
-    )
-    out.section("ENVIRONMENT")
-    for parameter in root.params:
-        if parameter.envvar:
-            out.entry(parameter.envvar, f"As {parameter.opts[0]}.")
+    for context, help_page in commands:
+        out.subsection(context.command_path)
+        for paragraph in (help_page.usage, *help_page.paragraphs):
+            out.paragraph(paragraph)
+        if help_page.aliases:
+            out.paragraph(f"Aliases: {', '.join(help_page.aliases)}")
+        if not _is_group(context):
+            for rows in _own_sections(help_page).values():
+                _entries(out, rows)
+        if help_page.examples:
+            out.example(help_page.examples)
+    for title, entries in (("CONVENTIONS", CONVENTIONS), ("ENVIRONMENT", ENVIRONMENT)):
+        out.section(title)
+        _entries(out, list(entries.items()))
     out.section("EXIT STATUS")
-    for code, meaning in EXITS.items():
-        out.entry(code, meaning)
+    _entries(out, list(EXITS.items()))
+    out.paragraph(EXEC_EXIT)
     out.section("EXAMPLES")
-    out.example(EXAMPLES)
+    out.example(root.examples)
     out.see_also(("blixard.toml", 5), ("blixardd", 8))
     return out.text()
 
 
-def _leaves(command: Any, context: Any) -> Iterator[tuple[Any, Any]]:
-    for name in command.list_commands(context):
-        below = command.get_command(context, name)
-        inner = below.make_context(name, [], parent=context, resilient_parsing=True)
-        if hasattr(below, "list_commands"):
-            yield from _leaves(below, inner)
-        elif not below.hidden:
-            yield below, inner
+def reference() -> str:
+    """Return the CLI reference as Markdown."""
+    (root_context, root), *commands = _pages()
+    blocks = [
+        "# CLI reference",
+        "<!-- Generated by scripts/write-generated from the help texts in blixard/cli. -->",
+        _markdown(DESCRIPTION),
+        "## Commands",
+        *(
+            _command_table(root_context, title, rows)
+            for title, rows in root.sections.items()
+            if not _are_options(rows)
+        ),
+        "## Global options",
+        _markdown(GLOBAL_OPTIONS),
+        _table("Option", _global_options(root)),
+        _table("Environment variable", list(ENVIRONMENT.items())),
+        "## Conventions",
+        "\n".join(f"- **{title}.** {_markdown(text)}" for title, text in CONVENTIONS.items()),
+        "## Exit codes",
+        _table("Code", list(EXITS.items())),
+        _markdown(EXEC_EXIT),
+    ]
+    for context, help_page in commands:
+        blocks += _command_blocks(context, help_page)
+    return "\n\n".join(blocks) + "\n"
 
 
-def _parameters(out: Page, command: Any, context: Any) -> None:
-    shared = {"output", "quiet"} if context.parent is not None else set()
-    for parameter in command.params:
-        if parameter.name not in shared and (record := parameter.get_help_record(context)):
-            term, meaning = record
-            out.entry(term.removesuffix(" <str>"), meaning)
+def _pages() -> Iterator[tuple[Any, HelpPage]]:
+    """Yield the context and the help of the root, and of every group and command below it."""
+
+    def walk(command: Any, name: str, parent: Any) -> Iterator[tuple[Any, HelpPage]]:
+        context = command.make_context(name, [], parent=parent, resilient_parsing=True)
+        yield context, command.help_page(context)
+        for child_name, child in getattr(command, "commands", {}).items():
+            yield from walk(child, child_name, context)
+
+    return walk(build(), "blixard", None)
+
+
+def _is_group(context: Any) -> bool:
+    return hasattr(context.command, "commands")
+
+
+def _are_options(rows: Rows) -> bool:
+    return rows[0][0].startswith("-")
+
+
+def _global_options(root: HelpPage) -> Rows:
+    return [row for rows in root.sections.values() if _are_options(rows) for row in rows]
+
+
+def _own_sections(help_page: HelpPage) -> dict[str, Rows]:
+    return {title: rows for title, rows in help_page.sections.items() if title != GENERAL}
+
+
+def _entries(out: Page, rows: Rows) -> None:
+    for term, description in rows:
+        out.entry(term, description)
+
+
+def _command_blocks(context: Any, help_page: HelpPage) -> Iterator[str]:
+    yield f"{'##' if context.parent.parent is None else '###'} {context.command_path}"
+    yield from map(_markdown, help_page.paragraphs)
+    if _is_group(context):
+        for title, rows in _own_sections(help_page).items():
+            yield _command_table(context, title, rows)
+        return
+    yield f"```text\n{help_page.usage}\n```"
+    if help_page.aliases:
+        yield f"Aliases: {', '.join(f'`{alias}`' for alias in help_page.aliases)}"
+    for title, rows in _own_sections(help_page).items():
+        yield _table(title, rows)
+    yield "Examples:"
+    yield "\n".join(("```sh", *help_page.examples, "```"))
+
+
+def _command_table(context: Any, title: str, rows: Rows) -> str:
+    lines = [f"| {title} | Description |", "|---|---|"]
+    for names, description in rows:
+        anchor = f"{context.command_path} {names.partition(',')[0]}".replace(" ", "-")
+        lines.append(f"| [`{names}`](#{anchor}) | {_markdown(description)} |")
+    return "\n".join(lines)
+
+
+def _table(title: str, rows: Rows) -> str:
+    lines = [f"| {title} | Description |", "|---|---|"]
+    for term, description in rows:
+        # Renderers disagree about a pipe inside code in a table, so each choice is its own span.
+        choices = re.sub(r"<([^<>]*\|[^<>]*)>", r"\1", term).split("|")
+        cell = " \\| ".join(f"`{choice}`" for choice in choices)
+        lines.append(f"| {cell} | {_markdown(description)} |")
+    return "\n".join(lines)
+
+
+def _markdown(text: str) -> str:
+    """Format quoted commands, options and paths as code, and escape the rest of a help text."""
+    text, parts, end = " ".join(text.split()), [], 0
+    for match in _CODE.finditer(text):
+        parts += [_MARKUP.sub(r"\\\g<0>", text[end : match.start()]), f"`{match[1] or match[2]}`"]
+        end = match.end()
+    return "".join(parts) + _MARKUP.sub(r"\\\g<0>", text[end:])

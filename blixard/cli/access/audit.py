@@ -22,35 +22,52 @@ if TYPE_CHECKING:
 
 FIELDS_SHOWN = 120
 
-app = typer.Typer(help="Read the audit log, and verify a node's.")
 
-
-@command(app, "list")
+@command(
+    "audit list",
+    option_groups={"Filter options": "--since --until --vm --who --tenant --method --result"},
+    watchable=True,
+)
 async def list_(
     session: Session,
     since: Annotated[
         int | None,
-        typer.Option(parser=seconds, metavar="TIME", help="How far back: 90m, 12h, 7d."),
+        typer.Option(
+            parser=seconds,
+            metavar="TIME",
+            help="List only records newer than this age, such as 90m, 12h or 7d.",
+        ),
     ] = None,
     until: Annotated[
         int | None,
-        typer.Option(parser=seconds, metavar="TIME", help="As --since: nothing that is newer."),
+        typer.Option(parser=seconds, metavar="TIME", help="List only records older than this age."),
     ] = None,
     vm: Annotated[
-        str, typer.Option(metavar="NAME", help="Of one VM, by a name that it has or had.")
+        str, typer.Option(metavar="NAME", help="Filter by a current or former VM name.")
     ] = "",
     who: Annotated[
-        str, typer.Option(metavar="NAME", help="By one caller: ci, token:ci, unix:root.")
+        str,
+        typer.Option(metavar="NAME", help="Filter by caller, such as ci, token:ci or unix:root."),
     ] = "",
-    tenant: Annotated[str, typer.Option(metavar="TENANT", help="Of one tenant's things.")] = "",
-    method: Annotated[str, typer.Option(metavar="METHOD", help="One method, as DeleteVm.")] = "",
+    tenant: Annotated[str, typer.Option(metavar="TENANT", help="Filter by tenant.")] = "",
+    method: Annotated[
+        str, typer.Option(metavar="METHOD", help="Filter by API method, such as DeleteVm.")
+    ] = "",
     result: Annotated[
-        str, typer.Option(metavar="RESULT", help="ok, refused, or a code as permission_denied.")
+        str,
+        typer.Option(
+            metavar="RESULT",
+            help="Filter by result: ok, refused, or an error code such as permission_denied.",
+        ),
     ] = "",
 ) -> None:
-    """List changes and denied calls of all nodes by time; takes role auditor or admin.
+    """List changes and denied calls from all nodes.
 
-    Example: blixard audit list --who contractor --since 7d
+    Records are sorted by time. The command requires the role auditor or admin.
+
+    Examples:
+        blixard audit list --since 12h --vm web1
+        blixard audit list --who contractor --result refused
     """
     now = time.time()
     found = session.client.audit_events(
@@ -66,10 +83,12 @@ async def list_(
     names = [f"{event.chain}/{event.sequence}" for event in events]
     session.show_list(events, names, lambda: event_table(events))
     if unread := [event.resource.removeprefix("node/") for event in events if not event.chain]:
-        session.note(f"no answer from {', '.join(unread)}: calls that it denied are not listed")
+        session.note(
+            f"no response from {', '.join(unread)}: calls that were denied there are not listed"
+        )
 
 
-@command(app, "verify")
+@command("audit verify")
 async def verify(
     session: Session,
     directory: Annotated[
@@ -77,7 +96,7 @@ async def verify(
         typer.Option(
             "--dir",
             metavar="DIRECTORY",
-            help="A copy of DATA_DIR/audit to read here; no daemon is asked.",
+            help="Verify this local copy of DATA_DIR/audit, without contacting a daemon.",
         ),
     ] = None,
     archives: Annotated[
@@ -85,13 +104,21 @@ async def verify(
         typer.Option(
             "--archive",
             metavar="DIRECTORY",
-            help="With --dir: where older files are, from the first record on. Repeatable.",
+            help="With --dir: a directory of older log files, so that the chain is verified "
+            "from its first record. Repeatable.",
         ),
     ] = None,
 ) -> None:
-    """Check both hash chains; the exit code is 1 where one is broken."""
+    """Verify the hash chains of a node's audit log.
+
+    The exit code is 1 if a chain is broken.
+
+    Examples:
+        blixard audit verify
+        blixard audit verify --dir /backup/audit
+    """
     if archives and directory is None:
-        raise typer.BadParameter("only with --dir, which it belongs to", param_hint="--archive")
+        raise typer.BadParameter("requires --dir", param_hint="--archive")
     if directory is None:
         chains = (await session.client.verify_audit()).chains
     else:
@@ -99,7 +126,7 @@ async def verify(
     session.show_list(chains, [chain.name for chain in chains], lambda: chain_table(chains))
     if broken := [f"{chain.name}: {chain.problem}" for chain in chains if chain.problem]:
         error = BlixardError(Code.FAILED_PRECONDITION, f"the audit log is broken: {broken[0]}")
-        raise Failed(error, "keep a copy of the files before anything else")
+        raise Failed(error, "save a copy of the audit log files before you do anything else")
 
 
 def _verify_files(directory: Path, archives: list[Path]) -> tuple[AuditChain, ...]:

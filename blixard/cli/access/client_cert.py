@@ -15,36 +15,41 @@ from blixard.cli.base.values import seconds
 from blixard.model.cluster import Role
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command to ``blixard cert``."""
-    command(app, "create")(create)
-
-
+@command("cert create")
 async def create(
     session: Session,
     file: Annotated[
-        Path, typer.Argument(metavar="FILE", help="Where to write key and certificate (PEM).")
+        Path, typer.Argument(metavar="FILE", help="New file for the key and the certificate (PEM).")
     ],
-    name: Annotated[str, typer.Option(metavar="NAME", help="Who or what will use it.")],
-    role: Annotated[Role, typer.Option(help="What it may do.")],
+    name: Annotated[
+        str,
+        typer.Option(
+            metavar="NAME", help="Name of the user or program that will use the certificate."
+        ),
+    ],
+    role: Annotated[Role, typer.Option(help="Role that determines the permissions.")],
     ttl: Annotated[
         int | None,
         typer.Option(
             parser=seconds,
             metavar="TIME",
-            help="How long it is valid: 12h, 30d. Default: as long as the cluster's CA.",
+            help="Lifetime of the certificate, such as 12h or 30d. Default: until the cluster's "
+            "CA expires.",
         ),
     ] = None,
     tenant: Annotated[
         list[str] | None,
-        typer.Option(metavar="TENANT", help="It acts for this one alone; repeatable."),
+        typer.Option(metavar="TENANT", help="Restrict the certificate to this tenant. Repeatable."),
     ] = None,
     delegated: Delegated = False,
 ) -> None:
-    """Create a certificate to call by over HTTPS and QUIC, in place of an API token.
+    """Create a client certificate for HTTPS and QUIC.
 
-    It is listed and revoked with the tokens.
-    Use it as in: export BLIXARD_CERT_FILE=FILE; or curl --cert FILE
+    A client certificate replaces an API token. Use it with BLIXARD_CERT_FILE=FILE or 'curl --cert
+    FILE'. List and revoke it with 'blixard token'.
+
+    Examples:
+        blixard cert create ci.pem --name ci --role operator --ttl 30d
     """
     warn_of_no_end(session, ttl)
     try:
@@ -60,4 +65,6 @@ async def create(
             file.unlink()
             raise
         opened.write(made)
-    session.result({"name": name, "file": str(file)}, f"{file} is the certificate of {name}")
+    session.result(
+        {"name": name, "file": str(file)}, f"the certificate of {name} is saved to {file}"
+    )

@@ -11,49 +11,67 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.values import text_file
 from blixard.model.governing import Policy
 
-app = typer.Typer(help="Say in Cedar who may do what, beside the roles.")
-
 File = Annotated[
     str,
     typer.Argument(
-        parser=text_file, metavar="FILE", help="Policies in Cedar; - is standard input."
+        parser=text_file, metavar="FILE", help="File of Cedar policies. Use - for standard input."
     ),
 ]
-Name = Annotated[str, typer.Argument(metavar="NAME", help="As blixard policy list shows.")]
+Name = Annotated[
+    str, typer.Argument(metavar="NAME", help="Name of the policy, as in 'blixard policy list'.")
+]
 
 
-@command(app, "list")
+@command("policy list", watchable=True)
 async def list_(session: Session) -> None:
-    """Write the policies that calls are judged by: the default set, then your own."""
+    """Print the built-in and custom policies.
+
+    Examples:
+        blixard policy list
+    """
     policies = await session.client.policies()
     names = [policy.name for policy in policies]
     session.show_list(policies, names, lambda: "\n".join(map(_shown, policies)))
 
 
-@command(app, "set")
+@command("policy set")
 async def set_(session: Session, name: Name, file: File) -> None:
-    """Keep policies under a name, in place of what it had. They count at once, on every node.
+    """Create or replace a custom policy.
 
-    No policy binds who comes by a node's Unix socket: there a mistake can be mended.
+    The policy takes effect immediately on every node. Policies do not apply to callers on a node's
+    Unix socket, so you can correct a mistake there.
+
+    Examples:
+        blixard policy set night night.cedar
     """
     reply = await session.client.set_policy(name, file)
-    session.result(reply, f"policy {name} is {'set' if reply.changed else 'as it was'}")
+    session.result(reply, f"policy {name} is {'set' if reply.changed else 'unchanged'}")
 
 
-@command(app, "delete", asks="Delete policy {name}")
+@command("policy delete", asks="Delete policy {name}")
 async def delete(session: Session, name: Name) -> None:
-    """Delete policies of your own. The default set stays."""
+    """Delete a custom policy.
+
+    The built-in policies cannot be deleted.
+
+    Examples:
+        blixard policy delete night --yes
+    """
     await session.client.delete_policy(name)
     session.result({"name": name}, f"policy {name} is deleted")
 
 
-@command(app, "check")
+@command("policy check")
 async def check(session: Session, file: File) -> None:
-    """Say whether policies would be taken, and change nothing."""
+    """Validate a policy file without applying it.
+
+    Examples:
+        blixard policy check night.cedar
+    """
     count = await session.client.check_policy(file)
-    session.result({"policies": count}, f"good: {count} {'policy' if count == 1 else 'policies'}")
+    session.result({"policies": count}, f"valid: {count} {'policy' if count == 1 else 'policies'}")
 
 
 def _shown(policy: Policy) -> str:
-    origin = "comes with Blixard" if policy.built_in else "your own"
+    origin = "built in" if policy.built_in else "custom"
     return f"// {policy.name}: {origin}\n{policy.text.rstrip()}\n"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 from msgspec.structs import replace
@@ -15,70 +15,98 @@ from blixard.cli.base.values import size_mib
 from blixard.model.governing import Amounts, BackupAmounts, TenantQuota
 from blixard.model.sizes import format_bytes, format_mib
 
-app = typer.Typer(help="Limit what tenants may have.")
-
-Tenant = Annotated[str, typer.Argument(metavar="TENANT", help="Name of the tenant.")]
-Count = Annotated[
-    int | None, typer.Option(min=0, metavar="N", help="At most so many; 0: no limit.")
-]
-Size = Annotated[
-    int | None,
-    typer.Option(parser=size_mib, metavar="SIZE", help="At most so much, as 64GiB; 0: no limit."),
+Tenant = Annotated[
+    str, typer.Argument(metavar="TENANT", help="Name of the tenant, or '*' for the default quota.")
 ]
 
 
-@command(app, "set")
+def _count(what: str) -> Any:
+    return typer.Option(min=0, metavar="N", help=f"Maximum number of {what}. 0 means no limit.")
+
+
+def _total(what: str) -> Any:
+    return typer.Option(
+        parser=size_mib, metavar="SIZE", help=f"Maximum total {what}. 0 means no limit."
+    )
+
+
+@command(
+    "quota set",
+    option_groups={
+        "Limit options": "--vms --vcpus --memory --disk --images --backups --backup-size"
+    },
+)
 async def set_(
     session: Session,
     tenant: Tenant,
-    vms: Count = None,
-    vcpus: Count = None,
-    memory: Size = None,
-    disk: Size = None,
-    images: Count = None,
-    backups: Count = None,
-    backup_size: Size = None,
+    vms: Annotated[int | None, _count("VMs")] = None,
+    vcpus: Annotated[int | None, _count("virtual CPUs")] = None,
+    memory: Annotated[int | None, _total("memory, such as 64GiB")] = None,
+    disk: Annotated[int | None, _total("size of root disks and volumes")] = None,
+    images: Annotated[int | None, _count("images")] = None,
+    backups: Annotated[int | None, _count("backups in each store")] = None,
+    backup_size: Annotated[int | None, _total("size of the backups in each store")] = None,
 ) -> None:
-    """Change a tenant's limits; those that are not given stay. What it has already stays too.
+    """Set a tenant's resource limits.
 
-    --backups and --backup-size apply to each store. A backup counts with the size of its disks.
+    Limits that you do not give are unchanged. A tenant that exceeds a new limit keeps its
+    resources. A backup counts with the full size of its disks. The quota '*' applies to tenants
+    that have no quota of their own.
 
-    Example: blixard quota set acme --vms 20 --vcpus 64 --memory 256GiB --disk 2TiB
+    Examples:
+        blixard quota set acme --vms 20 --vcpus 64 --memory 256GiB --disk 2TiB
     """
     given = {"vms": vms, "vcpus": vcpus, "memory_mib": memory, "disk_mib": disk, "images": images}
     changes = {name: value for name, value in given.items() if value is not None}
     given = {"backups": backups, "backup_mib": backup_size}
     backup_changes = {name: value for name, value in given.items() if value is not None}
     if not changes and not backup_changes:
-        raise typer.BadParameter("say what to limit", param_hint="--vms, --vcpus, --memory ...")
+        raise typer.BadParameter(
+            "give at least one limit", param_hint="--vms, --vcpus, --memory ..."
+        )
     quota = await session.client.quota(tenant)
     reply = await session.client.set_quota(
         tenant,
         replace(quota.limits, **changes),
         backup_limits=replace(quota.backup_limits, **backup_changes) if backup_changes else None,
     )
-    session.result(reply, f"the quota of {tenant} is {'set' if reply.changed else 'as it was'}")
+    session.result(reply, f"the quota of {tenant} is {'set' if reply.changed else 'unchanged'}")
 
 
-@command(app, "get")
+@command("quota get")
 async def get(session: Session, tenant: Tenant) -> None:
-    """Show a tenant's limits, and what it uses."""
+    """Show a tenant's limits and usage.
+
+    Examples:
+        blixard quota get acme
+    """
     quota = await session.client.quota(tenant)
     session.show(quota, lambda: _table([quota]))
 
 
-@command(app, "list")
+@command("quota list", watchable=True)
 async def list_(session: Session) -> None:
-    """Show what each tenant uses, of what it may have."""
+    """List the limits and usage of all tenants.
+
+    Examples:
+        blixard quota list
+    """
     quotas = await session.client.quotas()
     session.show_list(quotas, [quota.tenant for quota in quotas], lambda: _table(quotas))
 
 
-@command(app, "remove")
+@command("quota remove")
 async def remove(session: Session, tenant: Tenant) -> None:
-    """Let a tenant have as much as there is."""
+    """Remove a tenant's own quota.
+
+    The default quota '*' then applies to the tenant. The tenant is unlimited only if there is no
+    default quota.
+
+    Examples:
+        blixard quota remove acme
+    """
     await session.client.remove_quota(tenant)
-    session.result({"tenant": tenant}, f"{tenant} has no quota now")
+    session.result({"tenant": tenant}, f"the quota of {tenant} is removed")
 
 
 def _table(quotas: Sequence[TenantQuota]) -> str:

@@ -15,11 +15,9 @@ from blixard.cli.views.records import moment, token_state, token_table
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 
-app = typer.Typer(help="Create and revoke API tokens.")
-
 _ID = re.compile(r"[0-9a-f]{12}")
 _USE = """\
-note: this token is shown once; who has it is {role}{until}. To use it from another machine:
+note: this token is shown once; it grants the role {role}{until}. To use it from another machine:
   export BLIXARD_ENDPOINT=https://{host}:8001
   export BLIXARD_TOKEN=TOKEN
   export BLIXARD_CA_FILE=CA_CERTIFICATE   # a copy of the node's /var/lib/blixard/ca.pem"""
@@ -29,32 +27,42 @@ Delegated = Annotated[
     bool,
     typer.Option(
         "--delegated",
-        help="With --tenant: role admin makes and revokes these tenants' tokens, and auditor reads "
-        "their part of the audit log.",
+        help="With --tenant: let the role admin create and revoke tokens for these tenants, "
+        "and the role auditor read their audit records.",
     ),
 ]
 
 
-@command(app, "create")
+@command("token create")
 async def create(
     session: Session,
-    name: Annotated[str, typer.Option(metavar="NAME", help="Who or what will use it.")],
-    role: Annotated[Role, typer.Option(help="What it may do.")],
+    name: Annotated[
+        str,
+        typer.Option(metavar="NAME", help="Name of the user or program that will use the token."),
+    ],
+    role: Annotated[Role, typer.Option(help="Role that determines the permissions.")],
     ttl: Annotated[
         int | None,
         typer.Option(
             parser=seconds,
             metavar="TIME",
-            help="How long it is valid: 12h, 30d. Default: for ever.",
+            help="Lifetime of the token, such as 12h or 30d. Default: no expiry.",
         ),
     ] = None,
     tenant: Annotated[
         list[str] | None,
-        typer.Option(metavar="TENANT", help="It acts for this one alone; repeatable."),
+        typer.Option(metavar="TENANT", help="Restrict the token to this tenant. Repeatable."),
     ] = None,
     delegated: Delegated = False,
 ) -> None:
-    """Create an API token and write it to standard output, once."""
+    """Create an API token.
+
+    The token is printed once, to standard output.
+
+    Examples:
+        blixard token create --name ci --role operator --ttl 30d
+        blixard token create --name acme-ci --role operator --tenant acme
+    """
     warn_of_no_end(session, ttl)
     text = await session.client.create_token(
         name, role, ttl_seconds=ttl or 0, tenants=tenant or (), delegated=delegated
@@ -65,28 +73,40 @@ async def create(
     session.note(_USE.format(role=role.value, host=host, until=until))
 
 
-@command(app, "list")
+@command("token list", watchable=True)
 async def list_(
     session: Session,
     all_: Annotated[
-        bool, typer.Option("--all", help="Those too that were revoked or have expired.")
+        bool, typer.Option("--all", help="Include revoked and expired tokens.")
     ] = False,
 ) -> None:
-    """List tokens; their secrets are kept nowhere."""
+    """List API tokens and client certificates.
+
+    The secrets are not stored, so they cannot be shown.
+
+    Examples:
+        blixard token list --all
+    """
     now_ms, tokens = _now_ms(), await session.client.tokens()
     if not all_:
         tokens = tuple(token for token in tokens if token_state(token, now_ms) == "active")
     session.show_list(tokens, [token.id for token in tokens], lambda: token_table(tokens, now_ms))
 
 
-@command(app, "revoke", asks="Revoke token {which}")
+@command("token revoke", asks="Revoke token {which}")
 async def revoke(
     session: Session,
     which: Annotated[
-        str, typer.Argument(metavar="TOKEN", help="Its id or name, as blixard token list shows.")
+        str, typer.Argument(metavar="TOKEN", help="ID or name from 'blixard token list'.")
     ],
 ) -> None:
-    """Revoke a token; it stops working at once."""
+    """Revoke an API token or a client certificate.
+
+    The revocation takes effect immediately.
+
+    Examples:
+        blixard token revoke ci --yes
+    """
     revoked = await session.client.revoke_token(await _id(session, which))
     session.result(revoked, f"{revoked.id} ({revoked.name}) is revoked")
 
@@ -95,8 +115,8 @@ def warn_of_no_end(session: Session, ttl: int | None) -> None:
     """Warn that ``--ttl 0`` means no expiry, not immediate expiry."""
     if ttl == 0:
         session.note(
-            "blixard: warning: --ttl 0 sets no end, as if there were no --ttl: the end is when "
-            "somebody revokes it"
+            "blixard: warning: --ttl 0 is the same as no --ttl: the credential stays valid "
+            "until it is revoked"
         )
 
 
@@ -110,7 +130,7 @@ async def _id(session: Session, which: str) -> str:
     for known in await session.client.tokens():
         if known.name == which and token_state(known, _now_ms()) == "active":
             return known.id
-    raise BlixardError(Code.NOT_FOUND, f"no good token is called {which}", field="name")
+    raise BlixardError(Code.NOT_FOUND, f"there is no active token named {which}", field="name")
 
 
 def _now_ms() -> int:

@@ -7,97 +7,64 @@ from contextlib import aclosing, suppress
 from typing import Annotated, Any
 
 import typer
-from typer.core import TyperGroup
 
+from blixard.cli.backup.options import AnyName, Name, Node, Store
+from blixard.cli.backup.stores import freed_line
 from blixard.cli.base.completion import vm_names
 from blixard.cli.base.failures import Failed
 from blixard.cli.base.hints import hint_for
 from blixard.cli.base.options import OfTenant, command
 from blixard.cli.base.parallel import raise_for
+from blixard.cli.base.precheck import missing_names
 from blixard.cli.base.progress import transferring, waiting
 from blixard.cli.base.session import Session
-from blixard.cli.base.tables import owned, table
+from blixard.cli.base.tables import owned
 from blixard.cli.base.values import mapping
 from blixard.cli.base.wait import Patience, Wait, settled
 from blixard.cli.views.records import moment, vm_details, vm_line
-from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.sizes import format_bytes
 from blixard.model.vm import Power, Vm, WaitCondition
-from blixard.model.vm_backup import ALL_LABELS, VmBackup, VmBackupStore
+from blixard.model.vm_backup import ALL_LABELS, VmBackup
 
 
-class _CreatingGroup(TyperGroup):
-    """A command group that runs `create` if the first argument is not a command."""
-
-    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        if args and args[0] not in {*self.commands, *ctx.help_option_names}:
-            args = ["create", *args]
-        return super().parse_args(ctx, args)
-
-
-app = typer.Typer(
-    cls=_CreatingGroup,
-    help="Back VMs up, and restore them. 'blixard vm backup web1' is short for 'create web1'.",
-)
-
-Store = Annotated[
-    str,
-    typer.Option(
-        "--store", metavar="STORE", help="A name of backup.stores. Default: the only one."
-    ),
-]
-Node = Annotated[
-    str,
-    typer.Option(
-        "--node",
-        metavar="NODE",
-        help="The node that opens the store. Default: the VM's, or else the one that is asked.",
-    ),
-]
-AskedNode = Annotated[
-    str, typer.Option("--node", metavar="NODE", help="Default: the one that is asked.")
-]
-Name = Annotated[
-    str,
-    typer.Argument(
-        metavar="NAME", help="Name of the VM, which may be gone.", autocompletion=vm_names
-    ),
-]
-AnyName = Annotated[
-    str, typer.Argument(metavar="[NAME]", help="Only this VM's.", autocompletion=vm_names)
-]
-
-
-def add_to(parent: typer.Typer) -> None:
-    """Add ``backup`` to the commands of ``blixard vm``."""
-    parent.add_typer(app, name="backup")
-
-
-@command(app, "create")
+@command("vm backup create")
 async def create(
     session: Session,
     names: Annotated[
         list[str] | None,
-        typer.Argument(metavar="[NAME]...", help="Names of VMs.", autocompletion=vm_names),
+        typer.Argument(metavar="[NAME]...", help="Names of the VMs.", autocompletion=vm_names),
     ] = None,
     label: Annotated[
         list[str] | None,
-        typer.Option("--label", metavar="KEY=VALUE", help="The VMs with this label; repeatable."),
+        typer.Option(
+            "--label", metavar="KEY=VALUE", help="Back up the VMs that have this label. Repeatable."
+        ),
     ] = None,
-    all_: Annotated[bool, typer.Option("--all", help="All VMs.")] = False,
+    all_: Annotated[bool, typer.Option("--all", help="Back up all VMs.")] = False,
     store: Store = "",
     full: Annotated[
         bool,
-        typer.Option("--full", help="Read all of the disks, and verify the data that is reused."),
+        typer.Option(
+            "--full",
+            help="Take a full backup instead of an incremental one: read all blocks, and verify "
+            "the stored data that is reused.",
+        ),
     ] = False,
 ) -> None:
-    """Back VMs up, one after the other, whether they run or not.
+    """Back up VMs, whether running or stopped.
 
-    Example: blixard vm backup create web1
+    VMs are backed up one at a time. A VM that fails or does not exist does not prevent the other
+    backups. A backup is incremental if possible, and every backup can be restored on its own.
+
+    Examples:
+        blixard vm backup create web1
+        blixard vm backup create --label role=db --store nas --full
     """
     if [bool(names), bool(label), all_].count(True) != 1:
-        raise typer.BadParameter("give names, --label or --all", param_hint="NAME")
+        raise typer.BadParameter(
+            "give exactly one of: VM names, --label or --all", param_hint="NAME"
+        )
     if names:
         chosen = list(dict.fromkeys(names))
     else:
@@ -124,13 +91,14 @@ async def create(
     raise_for(failed, chosen)
 
 
-@command(app, "list")
+@command("vm backup list", watchable=True)
 async def list_(
     session: Session, name: AnyName = "", store: Store = "", node: Node = "", tenant: OfTenant = ""
 ) -> None:
     """List backups, oldest first.
 
-    Example: blixard vm backup list web1
+    Examples:
+        blixard vm backup list web1
     """
     found = await session.client.vm_backups(name, store=store, node=node, tenant=tenant)
     cluster_id, vms = "", list[Vm]()
@@ -143,19 +111,23 @@ async def list_(
     )
 
 
-@command(app, "verify")
+@command("vm backup verify")
 async def verify(
     session: Session,
     name: AnyName = "",
     backups: Annotated[
-        list[str] | None, typer.Argument(metavar="[ID]...", help="Only these backups.")
+        list[str] | None,
+        typer.Argument(metavar="[ID]...", help="IDs of the backups. Default: all backups."),
     ] = None,
     store: Store = "",
     node: Node = "",
 ) -> None:
-    """Read backups to the last piece, and fail unless all are whole.
+    """Read backups completely and check their integrity.
 
-    Example: blixard vm backup verify web1
+    The exit code is 1 if any backup is damaged.
+
+    Examples:
+        blixard vm backup verify web1
     """
     verdicts = []
     items = session.client.verify_vm_backups(name, backups or (), store=store, node=node)
@@ -170,7 +142,7 @@ async def verify(
     session.result(
         [{"backup": backup, "problem": problem} for backup, problem in verdicts],
         *(
-            f"backup {backup.id} of {backup.name} is whole"
+            f"backup {backup.id} of {backup.name} is intact"
             for backup, problem in verdicts
             if not problem
         ),
@@ -178,41 +150,47 @@ async def verify(
     if damaged := [
         f"{backup.id} of {backup.name}: {problem}" for backup, problem in verdicts if problem
     ]:
-        error = BlixardError(Code.FAILED_PRECONDITION, f"not whole: {'; '.join(damaged)}")
-        raise Failed(error, "take a new backup, which writes the pieces anew that the VM still has")
+        error = BlixardError(Code.FAILED_PRECONDITION, f"damaged backups: {'; '.join(damaged)}")
+        raise Failed(
+            error, "take a new backup: it rewrites the damaged chunks that the VM still has"
+        )
 
 
-@command(app, "delete", asks="Delete the backups {backups} of {name} for good")
+@command("vm backup delete", asks="Permanently delete backup {backups} of {name}")
 async def delete(
     session: Session,
     name: Name,
-    backups: Annotated[list[str], typer.Argument(metavar="ID...", help="As the list has them.")],
+    backups: Annotated[
+        list[str], typer.Argument(metavar="ID...", help="IDs from 'blixard vm backup list'.")
+    ],
     store: Store = "",
     node: Node = "",
 ) -> None:
-    """Delete backups, and free the room that no other needs. All others stay whole.
+    """Delete backups and free their space.
 
-    Example: blixard vm backup delete web1 20270131-020000-5f3a9c01
+    All other backups stay complete, including later incremental backups.
+
+    Examples:
+        blixard vm backup delete web1 20270131-020000-5f3a9c01
     """
-    with waiting("freeing room", quiet=session.settings.quiet):
+
+    async def known_ids() -> list[str]:
+        found = await session.client.vm_backups(name, store=store, node=node)
+        return [backup.id for backup in found]
+
+    _reject_missing(name, await missing_names(backups, known_ids))
+    with waiting("freeing space", quiet=session.settings.quiet):
         reply = await session.client.delete_vm_backups(backups, name=name, store=store, node=node)
     session.result(
-        reply, *(f"backup {backup_id} is deleted" for backup_id in reply.deleted), _freed(reply)
+        reply, *(f"backup {backup_id} is deleted" for backup_id in reply.deleted), freed_line(reply)
     )
-    if missing := [backup_id for backup_id in backups if backup_id not in reply.deleted]:
+    _reject_missing(name, [backup_id for backup_id in backups if backup_id not in reply.deleted])
+
+
+def _reject_missing(name: str, missing: list[str]) -> None:
+    if missing:
         error = BlixardError(Code.NOT_FOUND, f"there is no backup {', '.join(missing)} of {name}")
         raise Failed(error, f"blixard vm backup list {name}")
-
-
-@command(app, "prune")
-async def prune(session: Session, store: Store = "", node: AskedNode = "") -> None:
-    """Free the room that no backup needs, such as what one that failed has left.
-
-    Example: blixard vm backup prune
-    """
-    with waiting("freeing room", quiet=session.settings.quiet):
-        reply = await session.client.delete_vm_backups(store=store, node=node)
-    session.result(reply, _freed(reply))
 
 
 _NOT_IN_REQUEST = {"network", "label", "drop_label", "no_labels", "start", "wait", "patience"}
@@ -233,56 +211,91 @@ async def _resolve_backup(session: Session, arguments: dict[str, Any]) -> None:
 
 
 @command(
-    app,
-    "restore",
-    asks="Replace the disks of VM {new_name} with those of backup {backup} of {name} for good",
+    "vm backup restore",
+    asks="Permanently replace the disks of VM {new_name} with backup {backup} of {name}",
     asks_with="replace",
+    validate=lambda given: mapping(given["label"], "--label"),
     resolves=_resolve_backup,
+    option_groups={
+        "Target options": "--name --keep-identity --node --tenant --start",
+        "Replacement options": "--replace --host-is-off --from --yes",
+        "Configuration options": "--network --label --labels --drop-label --no-labels "
+        "--without-user-data",
+    },
 )
 async def restore(
     session: Session,
     name: Name,
-    backup: Annotated[str, typer.Argument(metavar="[ID]", help="Default: its newest backup.")] = "",
+    backup: Annotated[
+        str,
+        typer.Argument(metavar="[ID]", help="ID of the backup. Default: the VM's newest backup."),
+    ] = "",
     new_name: Annotated[
-        str, typer.Option("--name", metavar="NAME", help="Name of the VM. Default: as before.")
+        str,
+        typer.Option(
+            "--name", metavar="NAME", help="Name of the restored VM. Default: the original name."
+        ),
     ] = "",
     replace: Annotated[
-        bool, typer.Option("--replace", help="In the place of the VM of that name, which is off.")
+        bool,
+        typer.Option(
+            "--replace",
+            help="Restore over the existing VM, which must be stopped. Its current disks are "
+            "deleted.",
+        ),
     ] = False,
     host_is_off: Annotated[
         bool,
         typer.Option(
             "--host-is-off",
-            help="With --replace: restore on another node. If the VM's host is on, it runs twice.",
+            help="With --replace: confirm that the VM's host is powered off, and restore on "
+            "another node. If the host is still running, the VM will run twice (split "
+            "brain).",
         ),
     ] = False,
     from_node: Annotated[
-        str, typer.Option("--from", metavar="NODE", help="The node whose host is off.")
+        str,
+        typer.Option(
+            "--from",
+            metavar="NODE",
+            help="The failed node. The restore is refused if the VM is on another node.",
+        ),
     ] = "",
     keep_identity: Annotated[
         bool,
         typer.Option(
-            "--keep-identity", help="With the old UUID, cloud-init instance, MACs and addresses."
+            "--keep-identity",
+            help="Keep the original UUID, cloud-init instance, and MAC and IP addresses.",
         ),
     ] = False,
     without_user_data: Annotated[
-        bool, typer.Option("--without-user-data", help="Leave out what another cluster has sealed.")
+        bool,
+        typer.Option(
+            "--without-user-data",
+            help="Omit the user-data. Use this if another cluster encrypted it and you lack the "
+            "key.",
+        ),
     ] = False,
     network: Annotated[
         list[str] | None,
         typer.Option(
             "--network",
             metavar="NETWORK",
-            help="The network of its cards; repeated, that of each in turn. Default: as before.",
+            help="Network for the VM's interfaces. Repeat it to give one network per interface. "
+            "Default: as in the backup.",
         ),
     ] = None,
     label: Annotated[
         list[str] | None,
-        typer.Option("--label", metavar="KEY=VALUE", help="Set a label on the VM; repeatable."),
+        typer.Option(
+            "--label", metavar="KEY=VALUE", help="Set a label on the restored VM. Repeatable."
+        ),
     ] = None,
     drop_label: Annotated[
         list[str] | None,
-        typer.Option("--drop-label", metavar="KEY", help="Omit a label of the backup; repeatable."),
+        typer.Option(
+            "--drop-label", metavar="KEY", help="Omit this label of the backup. Repeatable."
+        ),
     ] = None,
     no_labels: Annotated[
         bool, typer.Option("--no-labels", help="Omit all labels of the backup.")
@@ -290,16 +303,24 @@ async def restore(
     store: Store = "",
     node: Node = "",
     tenant: Annotated[
-        str, typer.Option(metavar="TENANT", help="Whose it is to be. Default: as before.")
+        str, typer.Option(metavar="TENANT", help="Owning tenant. Default: as in the backup.")
     ] = "",
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what it would be.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show the resulting VM. Change nothing.")
+    ] = False,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = False,
     wait: Wait = True,
     patience: Patience = None,
 ) -> None:
-    """Make a VM from a backup, on the node that opens the store.
+    """Restore a VM from a backup.
 
-    Example: blixard vm backup restore web1 --name web1-yesterday
+    The VM is created on the node that accesses the store, and stays stopped unless you pass
+    --start. To start a VM from its replica after a host failure, use 'blixard vm recover' instead:
+    a replica is usually newer, and needs no copying.
+
+    Examples:
+        blixard vm backup restore web1 --name web1-yesterday
+        blixard vm backup restore web1 20270131-020000-5f3a9c01 --replace --start
     """
     vm, used = await _restored(
         session,
@@ -351,30 +372,38 @@ async def _restored(session: Session, name: str, **options: Any) -> tuple[Vm, st
     return vm, used[-1]
 
 
-@command(app, "restore-disk")
+@command("vm backup restore-disk")
 async def restore_disk(
     session: Session,
     name: Name,
     volume: Annotated[str, typer.Option("--to", metavar="VOLUME", help="Name of the new volume.")],
-    backup: Annotated[str, typer.Argument(metavar="[ID]", help="Default: its newest backup.")] = "",
+    backup: Annotated[
+        str,
+        typer.Argument(metavar="[ID]", help="ID of the backup. Default: the VM's newest backup."),
+    ] = "",
     disk: Annotated[
         str,
         typer.Option(
-            "--disk", metavar="VOLUME", help="A volume in the backup. Default: root disk."
+            "--disk",
+            metavar="VOLUME",
+            help="Volume in the backup to restore. Default: the root disk.",
         ),
     ] = "",
     store: Store = "",
     node: Node = "",
     tenant: Annotated[
-        str, typer.Option(metavar="TENANT", help="Tenant of the volume. Default: the backup's.")
+        str, typer.Option(metavar="TENANT", help="Owning tenant. Default: as in the backup.")
     ] = "",
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Check, and create nothing.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Check the request. Create nothing.")
+    ] = False,
 ) -> None:
     """Restore one disk of a backup into a new volume.
 
-    The VM is not changed. Attach the volume to a VM to get single files back.
+    The VM is not changed. Attach the volume to a VM to retrieve single files.
 
-    Example: blixard vm backup restore-disk web1 --disk data --to rescue
+    Examples:
+        blixard vm backup restore-disk web1 --disk data --to rescue
     """
     with transferring(name, quiet=session.settings.quiet) as report:
         last = await session.client.restore_vm_disk(
@@ -397,58 +426,17 @@ async def restore_disk(
     )
 
 
-@command(app, "stores")
-async def stores(session: Session, node: AskedNode = "") -> None:
-    """List a node's stores, and say why one cannot be written to.
-
-    Example: blixard vm backup stores --node node2
-    """
-    found = (await session.client.vm_backup_stores(node=node)).stores
-    rows = [
-        (
-            store.name,
-            store.path,
-            store.id,
-            store.id and format_bytes(store.free_bytes),
-            moment(store.scrubbed_at_ms) if store.scrubbed_at_ms else "",
-            _store_state(store),
-        )
-        for store in found
-    ]
-    headers = ("NAME", "PATH", "ID", "FREE", "SCRUBBED", "STATE")
-    session.show_list(found, [store.name for store in found], lambda: table(headers, rows))
-
-
-@command(app, "init")
-async def init(
-    session: Session,
-    store: Annotated[str, typer.Argument(metavar="[STORE]", help="A name of backup.stores.")] = "",
-    node: AskedNode = "",
-) -> None:
-    """Make a directory a store: once, while it is mounted.
-
-    Example: blixard vm backup init nas
-    """
-    reply = await session.client.init_vm_backup_store(store, node=node)
-    if (made := reply.store) is None or made.problem:
-        raise BlixardError(Code.FAILED_PRECONDITION, made.problem if made else "it is no store")
-    done = "is a store now" if reply.changed else "is a store already"
-    session.result(
-        reply, f"{made.name} ({made.path}) {done}, with {format_bytes(made.free_bytes)} free"
-    )
-
-
 def _restore_hint(error: BlixardError, name: str) -> str:
     if error.code is Code.ALREADY_EXISTS and error.field == "new_name":
         return "--name NAME makes a new VM; --replace gives this one the disks of the backup"
     if error.field == "replace" and "has to be stopped" in error.message:
         return f"blixard vm stop {name}"
     if error.field == "without_user_data":
-        return "--without-user-data; see docs/backups.md, On another cluster"
+        return "add --without-user-data; see docs/guides/backups.md"
     if error.field.endswith(".network"):
-        return "--network names another; blixard network list"
+        return "choose another network with --network; see blixard network list"
     if error.field == "on_node" or error.field.startswith("spec.placement"):
-        return "--node names another node"
+        return "choose another node with --node"
     if error.code is Code.NOT_FOUND and error.field in {"name", "backup"}:
         return "blixard vm backup list"
     return ""
@@ -458,17 +446,6 @@ def _taken(backup: VmBackup) -> str:
     read = f"{format_bytes(backup.read_bytes)} {'of changes ' if backup.incremental else ''}read"
     written = f"{format_bytes(backup.written_bytes)} written"
     return f"backup {backup.id} of {backup.name} is in store {backup.store}: {read}, {written}"
-
-
-def _store_state(store: VmBackupStore) -> str:
-    counts = f"damaged backups: {store.damaged_backups}, damaged packs: {store.damaged_packs}"
-    damage = counts if store.damaged_backups or store.damaged_packs else ""
-    return "; ".join(filter(None, (store.problem, damage))) or "ready"
-
-
-def _freed(reply: r.DeleteVmBackupsReply) -> str:
-    later = f"; {format_bytes(reply.waiting_bytes)} more when the backups under way have ended"
-    return f"{format_bytes(reply.freed_bytes)} freed{later if reply.waiting_bytes else ''}"
 
 
 def _table(backups: Sequence[VmBackup], vms: Sequence[Vm], cluster_id: str) -> str:

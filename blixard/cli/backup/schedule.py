@@ -18,8 +18,6 @@ from blixard.model.requests import RetainedBackup
 from blixard.model.schedule import BackupSchedule, BackupScheduleSpec, Retention, ScheduledVm
 from blixard.model.sizes import format_bytes
 
-app = typer.Typer(help="Have backups taken, and old ones removed, by themselves.")
-
 Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the schedule.")]
 
 
@@ -27,49 +25,78 @@ def _count(help_text: str) -> Any:
     return typer.Option(min=0, metavar="N", help=help_text)
 
 
-@command(app, "set")
+@command(
+    "vm backup schedule set",
+    option_groups={
+        "VM selection options": "--vm --label --labels --all --tenant",
+        "Timing options": "--every --at --weekdays --time-zone --pause",
+        "Retention options": "--keep-last --keep-daily --keep-weekly --keep-monthly",
+    },
+)
 async def set_(
     session: Session,
     name: Name,
     vm: Annotated[
-        list[str] | None, typer.Option(metavar="NAME,...", help="These VMs; can be repeated.")
+        list[str] | None, typer.Option(metavar="NAME,...", help="Back up these VMs. Repeatable.")
     ] = None,
     label: Annotated[
-        list[str] | None, typer.Option(metavar="KEY=VALUE", help="The VMs with this label.")
+        list[str] | None,
+        typer.Option(metavar="KEY=VALUE", help="Back up the VMs that have this label. Repeatable."),
     ] = None,
-    all_vms: Annotated[bool, typer.Option("--all", help="All VMs, and those to come.")] = False,
+    all_vms: Annotated[
+        bool, typer.Option("--all", help="Back up all VMs, including future VMs.")
+    ] = False,
     store: Annotated[
-        str | None, typer.Option(metavar="NAME", help="Where to, if there are several stores.")
+        str | None,
+        typer.Option(metavar="NAME", help="Backup store. Optional if there is only one."),
     ] = None,
     every: Annotated[
         int | None,
-        typer.Option(parser=seconds, metavar="DURATION", help="So often, as 6h; first at once."),
+        typer.Option(
+            parser=seconds,
+            metavar="DURATION",
+            help="Interval between backups, such as 6h. The first backup starts immediately.",
+        ),
     ] = None,
     at: Annotated[
-        list[str] | None, typer.Option(metavar="TIME,...", help="At these times, as 02:30 or 9pm.")
+        list[str] | None,
+        typer.Option(metavar="TIME,...", help="Times of day, such as 02:30 or 9pm."),
     ] = None,
     weekdays: Annotated[
         list[str] | None,
-        typer.Option(metavar="DAY,...", help="With --at: on these days, as sun, mon-fri or daily."),
+        typer.Option(
+            metavar="DAY,...", help="With --at: days of the week, such as sun, mon-fri or daily."
+        ),
     ] = None,
     time_zone: Annotated[
-        str | None, typer.Option(metavar="ZONE", help="As Europe/Berlin; at first UTC.")
+        str | None,
+        typer.Option(
+            metavar="ZONE",
+            help="Time zone, such as Europe/Berlin. Default for a new schedule: UTC.",
+        ),
     ] = None,
-    keep_last: Annotated[int | None, _count("Keep the newest so many of each VM.")] = None,
-    keep_daily: Annotated[int | None, _count("Keep the newest of so many days.")] = None,
-    keep_weekly: Annotated[int | None, _count("Keep the newest of so many weeks.")] = None,
-    keep_monthly: Annotated[int | None, _count("Keep the newest of so many months.")] = None,
+    keep_last: Annotated[int | None, _count("Keep the newest N backups of each VM.")] = None,
+    keep_daily: Annotated[int | None, _count("Keep one backup per day for N days.")] = None,
+    keep_weekly: Annotated[int | None, _count("Keep one backup per week for N weeks.")] = None,
+    keep_monthly: Annotated[int | None, _count("Keep one backup per month for N months.")] = None,
     paused: Annotated[
-        bool | None, typer.Option("--pause/--resume", help="Take none for now, or go on.")
+        bool | None, typer.Option("--pause/--resume", help="Pause or resume the schedule.")
     ] = None,
     tenant: Annotated[
-        str, typer.Option(metavar="NAME", help="A new schedule has this tenant's VMs alone.")
+        str, typer.Option(metavar="NAME", help="Limit a new schedule to this tenant's VMs.")
     ] = "",
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Show it, change nothing.")] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show the resulting schedule. Change nothing.")
+    ] = False,
 ) -> None:
-    """Make a schedule, or change one; what is not given stays. Without --keep-*, all are kept.
+    """Create or change a backup schedule.
 
-    Example: blixard vm backup schedule set nightly --all --at 02:30 --keep-daily 7
+    Settings that you do not give are unchanged. Without any --keep option, all backups are kept.
+    With one, the schedule's other backups are deleted automatically.
+
+    Examples:
+        blixard vm backup schedule set nightly --all --at 02:30 --keep-daily 7
+        blixard vm backup schedule set nightly --pause
     """
     options: dict[str, Any] = {
         "vms": vm and tuple(part.strip() for names in vm for part in names.split(",")),
@@ -91,56 +118,80 @@ async def set_(
     given = {field: value for field, value in options.items() if value is not None}
     keep = {rule: count for rule, count in counts.items() if count is not None}
     if not given and not keep:
-        raise typer.BadParameter("say which VMs, and when", param_hint="--all, --at, --every ...")
+        raise typer.BadParameter(
+            "give the VMs to back up and the times", param_hint="--all, --at, --every ..."
+        )
     reply = await session.client.set_backup_schedule(
         BackupScheduleSpec(name=name, keep=Retention(**keep), **given),
         update_mask=[*given, *(f"keep.{rule}" for rule in keep)],
         tenant=tenant,
         dry_run=dry_run,
     )
-    done = ("would be set" if dry_run else "is set") if reply.changed else "is as it was"
+    done = ("would be set" if dry_run else "is set") if reply.changed else "is unchanged"
     shown = "" if reply.schedule is None else _details(reply.schedule)
     session.result(reply, f"schedule {name} {done}", *shown.splitlines())
 
 
-@command(app, "list")
+@command("vm backup schedule list", watchable=True)
 async def list_(
     session: Session,
-    tenant: Annotated[str, typer.Option(metavar="NAME", help="Only this tenant's.")] = "",
+    tenant: Annotated[str, typer.Option(metavar="NAME", help="Filter by tenant.")] = "",
 ) -> None:
-    """Show the schedules, and how they stand."""
+    """List backup schedules and their state.
+
+    Examples:
+        blixard vm backup schedule list
+    """
     schedules = await session.client.backup_schedules(tenant=tenant)
     session.show_list(
         schedules, [schedule.spec.name for schedule in schedules], lambda: _table(schedules)
     )
 
 
-@command(app, "show")
+@command("vm backup schedule show")
 async def show(session: Session, name: Name) -> None:
-    """Show a schedule, and how it last went for each VM."""
+    """Show a schedule and its last result for each VM.
+
+    Examples:
+        blixard vm backup schedule show nightly
+    """
     schedule = await session.client.backup_schedule(name)
     session.show(schedule, lambda: f"{_details(schedule)}\n{_vm_table(schedule.vms)}")
 
 
-@command(app, "delete", asks="Delete schedule {name}")
+@command("vm backup schedule delete", asks="Delete schedule {name}")
 async def delete(session: Session, name: Name) -> None:
-    """Delete a schedule. Its backups stay."""
+    """Delete a schedule, keeping its backups.
+
+    Examples:
+        blixard vm backup schedule delete nightly --yes
+    """
     await session.client.delete_backup_schedule(name)
-    session.result({"name": name}, f"schedule {name} is deleted; its backups stay")
+    session.result({"name": name}, f"schedule {name} is deleted; its backups are kept")
 
 
-@command(app, "prune")
+@command("vm backup schedule prune")
 async def prune(
     session: Session,
     name: Name,
     node: Annotated[
-        str, typer.Option(metavar="NAME", help="The node that opens the store, if not this one.")
+        str,
+        typer.Option(
+            metavar="NAME", help="Node that accesses the store. Default: the connected node."
+        ),
     ] = "",
     dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Show what would go, and remove nothing.")
+        bool, typer.Option("--dry-run", help="Show which backups would be deleted. Delete nothing.")
     ] = False,
 ) -> None:
-    """Remove the backups that a schedule does not keep, as it does after each new one."""
+    """Delete the backups that a schedule does not retain.
+
+    A schedule also does this automatically after each backup. The command does not ask for
+    confirmation, so check with --dry-run first.
+
+    Examples:
+        blixard vm backup schedule prune nightly --dry-run
+    """
     reply = await session.client.prune_backup_schedule(name, node=node, dry_run=dry_run)
     gone = sum(not retained.kept_by for retained in reply.backups)
     freed = f"removed, {format_bytes(reply.freed_bytes)} freed"

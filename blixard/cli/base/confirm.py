@@ -22,8 +22,8 @@ def confirm(question: str, *, yes: bool) -> None:
     if yes:
         return
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
-        error = BlixardError(Code.INVALID_ARGUMENT, f"{question}? Nobody is here to ask")
-        raise Failed(error, "--yes says yes", USAGE)
+        error = BlixardError(Code.INVALID_ARGUMENT, f"{question}? Cannot ask without a terminal")
+        raise Failed(error, "add --yes to confirm", USAGE)
     sys.stderr.write(f"{question}? [y/N] ")
     sys.stderr.flush()
     if sys.stdin.readline().strip().lower() not in {"y", "yes"}:

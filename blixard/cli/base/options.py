@@ -1,4 +1,4 @@
-"""Registers commands, and defines the shared options, accepted before or after a command's name."""
+"""Registers commands, and adds the options that they share."""
 
 from __future__ import annotations
 
@@ -6,81 +6,119 @@ import inspect
 import sys
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import fields
-from functools import wraps
-from typing import Annotated, Any, Concatenate, ParamSpec
+from functools import partial
+from typing import Annotated, Any, Concatenate, NamedTuple, ParamSpec
 
 import typer
+import typer.main
 
-import blixard
-from blixard.cli.base import pairs
+from blixard.cli.base import pairs, watch
 from blixard.cli.base.confirm import confirm
+from blixard.cli.base.global_options import OUTPUT_HELP, QUIET_HELP
+from blixard.cli.base.help import HelpCommand, OptionGroups, summary
 from blixard.cli.base.runner import perform
 from blixard.cli.base.session import Session
 from blixard.cli.base.settings import Output, Settings
 
 P = ParamSpec("P")
 
-WHERE_HELP = (
-    "unix:///PATH, https://HOST:PORT, grpc://HOST:PORT, grpc+unix:///PATH, quic://HOST:PORT, "
-    "ssh://USER@HOST, dns:NAME or mdns:; several, with commas between them, are asked in turn."
-)
-CREDENTIAL_HELP = (
-    "API token for https and grpc; better in the environment, where ps does not show it."
-)
-CA_FILE_HELP = "CA certificate of the cluster (PEM)."
-OUTPUT_HELP = "How to write results."
 Tenant = Annotated[
     str,
     typer.Option(
-        metavar="TENANT", help="Whose it is to be. Default: your token's tenant, or 'default'."
+        metavar="TENANT",
+        help="Owning tenant. Default: your token's tenant, or 'default'.",
     ),
 ]
-OfTenant = Annotated[str, typer.Option("--tenant", metavar="TENANT", help="Only this tenant's.")]
-QUIET_HELP = "Write no messages; lists show names alone."
+OfTenant = Annotated[str, typer.Option("--tenant", metavar="TENANT", help="Filter by tenant.")]
+
+
+class _Definition(NamedTuple):
+    """A command's coroutine, and the arguments of its `command` decorator."""
+
+    body: Callable[..., Awaitable[None]]
+    asks: str
+    asks_with: str
+    validate: Callable[[Mapping[str, Any]], object] | None
+    resolves: Callable[[Session, dict[str, Any]], Awaitable[None]] | None
+    watchable: bool
+    option_groups: OptionGroups
+
+
+_definitions: dict[str, _Definition] = {}
 
 
 def command(
-    app: typer.Typer,
-    name: str,
+    path: str,
     *,
     asks: str = "",
     asks_with: str = "",
+    validate: Callable[[Mapping[str, Any]], object] | None = None,
     resolves: Callable[[Session, dict[str, Any]], Awaitable[None]] | None = None,
+    watchable: bool = False,
+    option_groups: OptionGroups | None = None,
 ) -> Callable[
     [Callable[Concatenate[Session, P], Awaitable[None]]],
     Callable[Concatenate[Session, P], Awaitable[None]],
 ]:
     """Return a decorator that registers a coroutine as a command. Its first parameter is a Session.
 
+    :param path: the command's words, such as ``vm list``. `blixard.cli.tree` must list it too.
     :param asks: a confirmation question, with the command's arguments in braces. The command then
         accepts --yes. A dry run skips the question.
     :param asks_with: if given, the question is asked only when this flag is set.
+    :param validate: checks the arguments before the question.
     :param resolves: fills in the arguments that only the cluster knows, before the question.
+    :param watchable: whether the command accepts --watch. The command must only read.
+    :param option_groups: the headings under which the help lists the command's options.
     """
 
     def register(
         body: Callable[Concatenate[Session, P], Awaitable[None]],
     ) -> Callable[Concatenate[Session, P], Awaitable[None]]:
-        @wraps(body)
-        def run(ctx: typer.Context, **given: Any) -> None:
-            shared = {field.name: given.pop(field.name) for field in fields(Settings)}
-            general = ctx.find_root().obj
-            settings = Settings(**shared).over(general)
-            arguments = pairs.with_labels(given)
-            if asks:
-                yes = arguments.pop("yes") or not given.get(asks_with, True) or given.get("dry_run")
-                if resolves is not None and not yes:
-                    perform(settings, resolves, {"arguments": arguments})
-                confirm(_question(asks, arguments), yes=bool(yes))
-            for warning in () if settings.quiet else pairs.warnings(given):
-                sys.stderr.write(f"blixard: warning: {warning}\n")
-            perform(settings, body, arguments)
-
-        run.__signature__ = _signature(body, asks=bool(asks))  # type: ignore[attr-defined]
-        app.command(name)(run)
+        _definitions[path] = _Definition(
+            body, asks, asks_with, validate, resolves, watchable, option_groups or {}
+        )
         return body
 
     return register
+
+
+def build_command(path: str) -> HelpCommand:
+    """Build the typer command for a registered path."""
+    definition = _definitions[path]
+
+    def run(ctx: typer.Context, **given: Any) -> None:
+        shared = {field.name: given.pop(field.name) for field in fields(Settings)}
+        _run(definition, Settings(**shared).over(ctx.find_root().obj), given)
+
+    run.__signature__ = _signature(definition)  # type: ignore[attr-defined]
+    run.__annotations__ = {}  # typer would prefer them to the signature
+    help_text = inspect.getdoc(definition.body)
+    app = typer.Typer(add_completion=False, rich_markup_mode=None)
+    app.command(
+        path.rpartition(" ")[2], cls=HelpCommand, help=help_text, short_help=summary(help_text)
+    )(run)
+    built = typer.main.get_command(app)
+    assert isinstance(built, HelpCommand)
+    built.option_groups = definition.option_groups
+    return built
+
+
+def _run(definition: _Definition, settings: Settings, given: Mapping[str, Any]) -> None:
+    arguments, body = pairs.with_labels(given), definition.body
+    if definition.validate is not None:
+        definition.validate(arguments)
+    if definition.watchable and (interval := watch.take_interval(arguments)):
+        body = partial(watch.repeat, body, interval)
+    if definition.asks:
+        yes = arguments.pop("yes") or given.get("dry_run")
+        yes = yes or not given.get(definition.asks_with, True)
+        if definition.resolves is not None and not yes:
+            perform(settings, definition.resolves, {"arguments": arguments})
+        confirm(_question(definition.asks, arguments), yes=bool(yes))
+    for warning in () if settings.quiet else pairs.warnings(given):
+        sys.stderr.write(f"blixard: warning: {warning}\n")
+    perform(settings, body, arguments)
 
 
 def _question(asks: str, given: Mapping[str, Any]) -> str:
@@ -91,49 +129,14 @@ def _question(asks: str, given: Mapping[str, Any]) -> str:
     return asks.format_map(texts)
 
 
-def _show_version(asked: bool) -> None:
-    if asked:
-        typer.echo(f"blixard {blixard.__version__}")
-        raise typer.Exit
-
-
-def root(
-    ctx: typer.Context,
-    endpoint: Annotated[
-        str | None,
-        typer.Option(envvar="BLIXARD_ENDPOINT", show_envvar=True, metavar="URL", help=WHERE_HELP),
-    ] = None,
-    token: Annotated[
-        str | None,
-        typer.Option(
-            envvar="BLIXARD_TOKEN", show_envvar=True, metavar="TOKEN", help=CREDENTIAL_HELP
-        ),
-    ] = None,
-    ca_file: Annotated[
-        str | None,
-        typer.Option(envvar="BLIXARD_CA_FILE", show_envvar=True, metavar="FILE", help=CA_FILE_HELP),
-    ] = None,
-    output: Annotated[Output | None, typer.Option("--output", "-o", help=OUTPUT_HELP)] = None,
-    quiet: Annotated[bool, typer.Option("--quiet", "-q", help=QUIET_HELP)] = False,
-    version: Annotated[
-        bool,
-        typer.Option(
-            "--version", callback=_show_version, is_eager=True, help="Show the version and exit."
-        ),
-    ] = False,
-) -> None:
-    """Work with a Blixard cluster: VMs, images, tokens."""
-    ctx.obj = Settings(endpoint=endpoint, token=token, ca_file=ca_file, output=output, quiet=quiet)
-
-
-def _signature(body: Callable[..., object], *, asks: bool) -> inspect.Signature:
-    """Return the signature of `body`, with a Context for its Session, plus the shared options."""
-    signature = inspect.signature(body, eval_str=True)
+def _signature(definition: _Definition) -> inspect.Signature:
+    """Return the coroutine's signature, with a Context for its Session, plus the shared options."""
+    signature = inspect.signature(definition.body, eval_str=True)
     own = list(signature.parameters.values())[1:]
     if pairs.LABEL in signature.parameters:
         at = list(signature.parameters).index(pairs.LABEL)
         own.insert(at, own[at - 1].replace(name=pairs.LABELS, annotation=pairs.Labels))
-    extra = [_YES] if asks else []
+    extra = [*([_YES] if definition.asks else []), *(_WATCH if definition.watchable else ())]
     context = inspect.Parameter("ctx", _POSITIONAL, annotation=typer.Context)
     return signature.replace(parameters=[context, *own, *extra, *_SHARED], return_annotation=None)
 
@@ -145,11 +148,14 @@ def _shared(name: str, annotation: object, default: object) -> inspect.Parameter
 _POSITIONAL = inspect.Parameter.POSITIONAL_OR_KEYWORD
 _KEYWORD = inspect.Parameter.KEYWORD_ONLY
 _TEXT = str | None
-_YES = _shared("yes", Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")], False)
+_YES = _shared(
+    "yes", Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")], False
+)
+_WATCH = (_shared("watch", watch.WatchFlag, False), _shared("interval", watch.Interval, None))
 _SHARED = (
-    _shared("endpoint", Annotated[_TEXT, typer.Option(hidden=True, help=WHERE_HELP)], None),
-    _shared("token", Annotated[_TEXT, typer.Option(hidden=True, help=CREDENTIAL_HELP)], None),
-    _shared("ca_file", Annotated[_TEXT, typer.Option(hidden=True, help=CA_FILE_HELP)], None),
+    _shared("endpoint", Annotated[_TEXT, typer.Option(hidden=True)], None),
+    _shared("token", Annotated[_TEXT, typer.Option(hidden=True)], None),
+    _shared("ca_file", Annotated[_TEXT, typer.Option(hidden=True)], None),
     _shared(
         "output", Annotated[Output | None, typer.Option("--output", "-o", help=OUTPUT_HELP)], None
     ),

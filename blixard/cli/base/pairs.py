@@ -18,14 +18,16 @@ LABEL, LABELS = "label", "labels"
 Labels = Annotated[
     list[str] | None,
     typer.Option(
-        "--labels", metavar="KEY=VALUE,...", help="As --label, several with commas between them."
+        "--labels",
+        metavar="KEY=VALUE,...",
+        help="Like --label, with several pairs separated by commas.",
     ),
 ]
 
 _OPTIONS = {
-    LABEL: "--labels takes several",
-    "node_label": "repeat --node-label for several",
-    "metadata": "repeat --metadata for several",
+    LABEL: "use --labels for several pairs",
+    "node_label": "repeat --node-label for several pairs",
+    "metadata": "repeat --metadata for several pairs",
 }
 _SEVERAL = re.compile(r"[^=]+=[^,=]*(,\s*[\w./-]+\s*=[^,=]*)+")
 
@@ -36,7 +38,8 @@ def warnings(given: Mapping[str, Any]) -> Iterator[str]:
         for item in given.get(name) or ():
             if _SEVERAL.fullmatch(item):
                 key, _, value = item.partition("=")
-                yield f"--{name.replace('_', '-')}: {key!r} has the one value {value!r}; {advice}"
+                flag = f"--{name.replace('_', '-')}"
+                yield f"{flag}: {key!r} has the single value {value!r}; {advice}"
 
 
 def with_labels(given: Mapping[str, Any]) -> dict[str, Any]:

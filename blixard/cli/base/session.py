@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import json
-import os
 import re
 import sys
 from collections.abc import Callable, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from blixard.cli.base import preload
 from blixard.cli.base.encodings import is_unicode
 from blixard.cli.base.settings import Output, Settings
 
@@ -39,19 +37,11 @@ class Session:
     @cached_property
     def client(self) -> AsyncClient:
         """The client. It is created on first use, because some commands make no calls."""
-        from blixard.client.address import DEFAULT_ENDPOINT  # noqa: PLC0415
-        from blixard.client.aio import AsyncClient  # noqa: PLC0415 - a third of the startup time
-        from blixard.client.retry import RetryPolicy  # noqa: PLC0415
+        from blixard.cli.base.connect import open_client  # noqa: PLC0415 - slow to import
 
-        preload.aiohttp()
-        return AsyncClient(
-            self.settings.endpoint or DEFAULT_ENDPOINT,
-            token=(self.settings.token or "").strip(),  # an env file may add a CR
-            ca_file=self.settings.ca_file or "",
-            caller=os.environ.get("BLIXARD_CALLER", ""),
-            cert_file=os.environ.get("BLIXARD_CERT_FILE", ""),
-            retry=RetryPolicy(attempts=3),  # interactive: wait half a second at most
-            members=False,  # the process exits before it could use them
+        return open_client(
+            self.settings,
+            attempts=3,  # interactive: wait half a second at most
             on_warning=lambda text: self.note(f"blixard: warning: {text}"),
         )
 

@@ -61,7 +61,9 @@ def text_file(path: str) -> str:
 
 def _standard_input() -> str:
     if sys.stdin in _read:
-        raise typer.BadParameter("another option has read standard input: name a file")
+        raise typer.BadParameter(
+            "another option has already read standard input; give a file name instead"
+        )
     _read.add(sys.stdin)
     return read_stream(sys.stdin.buffer)
 
@@ -118,7 +120,7 @@ def image_parts(reference: str) -> tuple[str, str]:
     name, _, version = reference.partition(":")
     if not version:
         raise typer.BadParameter(
-            f"{reference!r} has no version; blixard image list shows them",
+            f"{reference!r} has no version; see blixard image list",
             param_hint="NAME:VERSION",
         )
     return name, version

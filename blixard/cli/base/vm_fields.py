@@ -18,17 +18,33 @@ from blixard.model.vm_fields import BY_NAME, Change, FieldType
 _EXAMPLE_MIB = {"memory_mib": "--memory 2GiB", "disk_mib": "--disk 20GiB"}
 _WHEN = {Change.REBOOT: "Changes take effect at the next start."}
 
+OPTION_GROUPS = {
+    "Identity options": "--name --description --label --labels --no-labels --tenant",
+    "CPU and memory options": "--vcpus --memory --max-vcpus --max-memory --platform",
+    "Storage options": "--image --disk --volume --no-volumes --cdrom --snapshot",
+    "Network options": "--nic --no-nics --network",
+    "First boot (cloud-init) options": "--hostname --ssh-key --password --packages --user-data "
+    "--network-config",
+    "Hardware options": "--firmware --graphics --os --disk-bus --nic-model --clock --tpm "
+    "--secure-boot --hyperv --drivers",
+    "Placement options": "--node --home --apart --together --prefer-apart --prefer-together "
+    "--node-label --anywhere",
+    "Replication and backup options": "--copies --copy-every --quiesce-replicas --quiesce-backups",
+    "Start options": "--start --autostart --autostart-order --autostart-delay",
+}
+"""The headings of the help, for the commands that create or change a VM."""
+
 
 def field_help(name: str) -> str:
     """Return a field's help text: its description, its default, and when a change takes effect."""
     field = BY_NAME[name]
     parts = [field.help]
     if field.default_text:
-        parts.append(f"A new VM's default: {field.default_text}.")
+        parts.append(f"Default for a new VM: {field.default_text}.")
     elif field.default not in {None, ""} and field.type is not FieldType.BOOLEAN:
         size = field.unit == "MiB" and isinstance(field.default, int)
         shown = format_mib(int(field.default or 0)) if size else field.default
-        parts.append(f"A new VM's default: {shown}.")
+        parts.append(f"Default for a new VM: {shown}.")
     if field.change in _WHEN:
         when = _WHEN[field.change]
         parts.append(f"Other {when[0].lower()}{when[1:]}" if field.redefines else when)
@@ -69,7 +85,7 @@ UserData = Annotated[
         "--user-data",
         parser=text_file,
         metavar="FILE",
-        help=f"{field_help('user_data')} - reads standard input.",
+        help=f"{field_help('user_data')} Use - to read standard input.",
     ),
 ]
 NetworkConfig = Annotated[
@@ -133,7 +149,7 @@ Apart = Annotated[
     typer.Option(
         "--apart",
         metavar="GROUP",
-        help="Never on a node with another VM that says the same. Repeatable.",
+        help="Anti-affinity: never share a node with another VM in this group. Repeatable.",
     ),
 ]
 Together = Annotated[
@@ -141,13 +157,15 @@ Together = Annotated[
     typer.Option(
         "--together",
         metavar="GROUP",
-        help="Always on the node of the other VMs that say the same. Repeatable.",
+        help="Affinity: always share a node with the other VMs in this group. Repeatable.",
     ),
 ]
 PreferApart = Annotated[
     list[str] | None,
     typer.Option(
-        "--prefer-apart", metavar="GROUP", help="As --apart, where that is possible. Repeatable."
+        "--prefer-apart",
+        metavar="GROUP",
+        help="Like --apart, but as a preference instead of a rule. Repeatable.",
     ),
 ]
 PreferTogether = Annotated[
@@ -155,13 +173,15 @@ PreferTogether = Annotated[
     typer.Option(
         "--prefer-together",
         metavar="GROUP",
-        help="As --together, where that is possible. Repeatable.",
+        help="Like --together, but as a preference instead of a rule. Repeatable.",
     ),
 ]
 NodeLabels = Annotated[
     list[str] | None,
     typer.Option(
-        "--node-label", metavar="KEY=VALUE", help="Only on nodes with this label. Repeatable."
+        "--node-label",
+        metavar="KEY=VALUE",
+        help="Run only on nodes that have this label. Repeatable.",
     ),
 ]
 

@@ -12,14 +12,14 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.values import seconds
 from blixard.model.vm import Vm, WaitCondition
 
-Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait for the end state.")]
+Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the change is complete.")]
 Patience = Annotated[
     int | None,
     typer.Option(
         "--timeout",
         parser=seconds,
         metavar="TIME",
-        help="How long to wait: 90s, 5m, 1h. Default: 5m.",
+        help="Maximum time to wait, such as 90s, 5m or 1h. Default: 5m.",
     ),
 ]
 

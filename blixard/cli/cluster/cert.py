@@ -16,31 +16,36 @@ from blixard.cli.views.records import moment
 from blixard.model.errors import BlixardError
 from blixard.model.requests import MemberCertificateReply
 
-app = typer.Typer(help="See and renew members' certificates, and make some to call with.")
-
 AT_ONCE = 16
 ANSWER_SECONDS = 10.0
 
 Name = Annotated[
-    str, typer.Argument(metavar="NAME", help="A member. Default: the node that is asked.")
+    str, typer.Argument(metavar="NAME", help="Name of the node. Default: the connected node.")
 ]
 
 
-@command(app, "show")
+@command("cert show")
 async def show(
     session: Session,
     name: Name = "",
     everybody: Annotated[
-        bool, typer.Option("--all", help="Ask all members. Exits 1 where one does not answer.")
+        bool,
+        typer.Option(
+            "--all", help="Show all nodes. The exit code is 1 if a node does not respond."
+        ),
     ] = False,
 ) -> None:
-    """Show a member's certificate and the CA's: names, fingerprints, how long they are valid.
+    """Show a node's certificate and the CA certificate.
 
-    Also while the cluster cannot decide anything, for lack of a majority.
+    The output includes names, fingerprints and validity periods. The command also works without
+    quorum.
+
+    Examples:
+        blixard cert show --all
     """
     if everybody:
         if name:
-            raise typer.BadParameter("not together with a NAME", param_hint="--all")
+            raise typer.BadParameter("cannot be combined with NAME", param_hint="--all")
         await _show_all(session)
         return
     session.member = name
@@ -48,11 +53,15 @@ async def show(
     session.show(found, lambda: f"{found.name}\n" if session.settings.quiet else _details(found))
 
 
-@command(app, "renew")
+@command("cert renew")
 async def renew(session: Session, name: Name = "") -> None:
-    """Replace a member's certificate now. Nothing is interrupted.
+    """Renew a node's certificate now.
 
-    This is not needed to keep it valid: members renew theirs by themselves, in time.
+    No connection is interrupted. Nodes also renew their certificates automatically before they
+    expire.
+
+    Examples:
+        blixard cert renew node2
     """
     session.member = name
     made = await session.client.renew_certificate(name)
@@ -76,7 +85,7 @@ async def _show_all(session: Session) -> None:
     session.show_list(found, [reply.name for reply in found], lambda: _table(found))
     for name, answer in zip(names, answers, strict=True):
         if isinstance(answer, BlixardError):
-            session.note(f"{name} did not answer: {answer.message}")
+            session.note(f"{name} did not respond: {answer.message}")
     if len(found) < len(names):
         raise typer.Exit(FAILED)
 
@@ -100,7 +109,7 @@ def _details(found: MemberCertificateReply) -> str:
         (
             ("ca sha256", ca.sha256),
             ("valid until", moment(ca.not_after_ms)),
-            ("ca key", "on this member" if found.has_ca_key else "with the voters"),
+            ("ca key", "on this node" if found.has_ca_key else "on the voters"),
         )
     )
     return f"{member}\n{authority}"
@@ -130,4 +139,4 @@ def _table(found: Iterable[MemberCertificateReply]) -> str:
 
 
 def _renewed(found: MemberCertificateReply) -> str:
-    return moment(found.renews_at_ms) or "never: the CA ends as well"
+    return moment(found.renews_at_ms) or "never: the CA expires at the same time"

@@ -17,19 +17,15 @@ LOOK_SECONDS = 0.5
 WAIT_SECONDS = 300
 
 
-def add_to(app: typer.Typer) -> None:
-    """Register the commands in their group."""
-    command(app, "join")(join)
-    command(app, "leave", asks="Have this host begin a cluster of its own")(leave)
-
-
+@command("cluster join")
 async def join(
     session: Session,
     addresses: Annotated[
         list[str],
         typer.Argument(
             metavar="ADDRESS",
-            help="HOST:PORT of members, as n1:8001; one that answers is enough.",
+            help="HOST:PORT of nodes in the cluster, such as node1:8001. One reachable node is "
+            "enough.",
         ),
     ],
     enrolment: Annotated[
@@ -38,7 +34,8 @@ async def join(
             "--token-file",
             parser=text_file,
             metavar="FILE",
-            help="What blixard cluster token create wrote; - is standard input.",
+            help="File with the token from 'blixard cluster token create'. Use - for standard "
+            "input.",
         ),
     ],
     timeout: Annotated[  # noqa: ASYNC109 - a command-line option
@@ -46,19 +43,23 @@ async def join(
         typer.Option(
             parser=seconds,
             metavar="TIME",
-            help="How long to wait until it is a member. Default: 5m.",
+            help="Maximum time to wait for the host to join. Default: 5m.",
         ),
     ] = None,
 ) -> None:
-    """Have this host join a cluster, and wait until it is a member.
+    """Join this host to a cluster.
 
-    Run it on the new host. Its daemon must have no VMs, volumes and images, and be alone; it
-    starts anew. Its API tokens end: those of the cluster count from then on.
+    Run this on the new host. Its daemon must be a single-node cluster without VMs, volumes or
+    images. The daemon restarts. The host's own API tokens become invalid, and the cluster's tokens
+    apply from then on.
+
+    Examples:
+        sudo blixard cluster join node1:8001 --token-file token
     """
     made = await session.client.enter_cluster(
         list(map(host_and_port, addresses)), enrolment.strip()
     )
-    session.note(f"{made.name} joins cluster {made.cluster_id}; its daemon starts anew")
+    session.note(f"{made.name} is joining cluster {made.cluster_id}; its daemon is restarting")
     try:
         async with asyncio.timeout(timeout or WAIT_SECONDS):
             while True:
@@ -68,30 +69,42 @@ async def join(
     except TimeoutError as error:
         raise BlixardError(
             Code.DEADLINE_EXCEEDED,
-            f"{made.name} was admitted, but does not serve yet: journalctl -u blixardd says why",
+            f"{made.name} was admitted, but its daemon is not ready yet; see journalctl -u "
+            "blixardd",
         ) from error
     seen = await session.client.members()
     session.show(seen, lambda: "" if session.settings.quiet else members_details(seen))
 
 
+@command("cluster leave", asks="Make this host a new single-node cluster")
 async def leave(
     session: Session,
     removed: Annotated[
         bool,
-        typer.Option("--removed", help="The others have removed it, and it did not hear of that."),
+        typer.Option(
+            "--removed",
+            help="Confirm that the cluster has removed this node, although the node has not "
+            "seen its removal. If it was not removed, the cluster loses a node.",
+        ),
     ] = False,
     data_lost: Annotated[
         bool,
-        typer.Option("--data-lost", help="Give up its VMs, volumes, images and replicas."),
+        typer.Option(
+            "--data-lost",
+            help="Leave even if the node has VMs, volumes, images or replicas. They are lost.",
+        ),
     ] = False,
 ) -> None:
-    """Have this host begin a cluster of its own, after the others have removed it.
+    """Turn a removed host into a new single-node cluster.
 
-    First, on another member: blixard cluster remove. To join the same cluster again, this is not
-    needed.
+    First run 'blixard cluster remove' on another node. A removed host can rejoin the same cluster
+    without this command.
+
+    Examples:
+        sudo blixard cluster leave
     """
     await session.client.leave_cluster(removed=removed, data_lost=data_lost)
-    session.say("this host leaves its cluster; its daemon starts anew")
+    session.say("this host is leaving its cluster; its daemon is restarting")
 
 
 async def _serves_in(session: Session, cluster_id: str) -> bool:
@@ -110,6 +123,7 @@ async def _serves_in(session: Session, cluster_id: str) -> bool:
     if found != cluster_id:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            "this host stayed what it was, because somebody used it meanwhile: its log says more",
+            "this host did not join, because it was used during the join; see journalctl "
+            "-u blixardd",
         )
     return True

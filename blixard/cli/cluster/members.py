@@ -15,87 +15,118 @@ from blixard.cli.base.values import mapping, seconds, with_port
 from blixard.cli.views.members import enrolment_state, enrolment_table, members_details
 from blixard.cli.views.records import moment
 from blixard.model.cluster import Member
+from blixard.model.errors import BlixardError, Code
 from blixard.model.member import MemberRole
 from blixard.model.sizes import format_bytes
 
-app = typer.Typer(help="See and change who belongs to the cluster; back up its state.")
-tokens = typer.Typer(help="Let new hosts join the cluster.")
-app.add_typer(tokens, name="token")
-
 Name = Annotated[
-    str, typer.Argument(metavar="NAME", help="A member, as blixard cluster status shows it.")
+    str, typer.Argument(metavar="NAME", help="Name of the node, from 'blixard cluster status'.")
 ]
 
 _JOIN = """\
-note: this token is shown once; it makes {makes}, until {until}. On a new host:
+note: this token is shown once; it admits {makes} until {until}. On the new host, run:
   sudo blixard cluster join {host}:8001 --token-file FILE"""
-_REMOVED = "{name} is removed. It can join again, as a new member: blixard cluster token create"
+_REMOVED = "{name} is removed. To let it join again, run: blixard cluster token create"
 
 
-@command(app, "status")
+@command("cluster status", watchable=True)
 async def status(session: Session) -> None:
-    """Show the members, who leads, and how far each is.
+    """Show the nodes' Raft roles, the leader and the quorum.
 
-    Also while the cluster cannot decide anything, for lack of a majority.
+    The command also works without quorum.
+
+    Examples:
+        blixard cluster status
     """
     seen = await session.client.members()
     names = "".join(f"{member.name}\n" for member in seen.members)
     session.show(seen, lambda: names if session.settings.quiet else members_details(seen))
 
 
-@command(app, "promote")
+@command("cluster promote")
 async def promote(session: Session, name: Name) -> None:
-    """Give a member a vote. It has it once it has caught up with the log.
+    """Make a node a voter.
 
-    A cluster of 3 voters bears the loss of one, of 5 that of two. More than 7 are refused.
+    The node votes once it has caught up with the Raft log. A cluster with 3 voters tolerates the
+    loss of one, and with 5 voters the loss of two. The maximum is 7 voters.
+
+    Examples:
+        blixard cluster promote node4
     """
     session.member = name
     _said(session, await session.client.set_member_role(name, MemberRole.VOTER))
 
 
-@command(app, "demote")
+@command("cluster demote")
 async def demote(
     session: Session,
     name: Name,
     agent: Annotated[
         bool,
-        typer.Option("--agent", help="Have it give up the log too, and follow another member."),
+        typer.Option(
+            "--agent",
+            help="Make the node an agent, which stores no Raft log and follows another node.",
+        ),
     ] = False,
 ) -> None:
-    """Take a member's vote; it keeps its VMs and follows the log."""
+    """Make a voter a learner or an agent.
+
+    The node keeps its VMs. A learner stores the Raft log, but does not count towards quorum.
+
+    Examples:
+        blixard cluster demote node2
+    """
     session.member = name
     role = MemberRole.AGENT if agent else MemberRole.LEARNER
     _said(session, await session.client.set_member_role(name, role))
 
 
-@command(app, "transfer")
+@command("cluster transfer")
 async def transfer(session: Session, name: Name) -> None:
-    """Have another voter lead, before maintenance of the one that does."""
+    """Transfer leadership to another voter.
+
+    Use this before maintenance of the current leader.
+
+    Examples:
+        blixard cluster transfer node2
+    """
     session.member = name
     member = await session.client.transfer_leadership(name)
-    session.result(member, f"{member.name} leads")
+    session.result(member, f"{member.name} is the leader")
 
 
-@command(app, "locate")
+@command("cluster locate")
 async def locate(
     session: Session,
     places: Annotated[
         list[str],
         typer.Argument(
             metavar="NAME=ADDRESS...",
-            help="Members, and where each is now: HOST, or HOST:PORT. IPv6 as [ADDRESS]:PORT.",
+            help="Nodes and their new addresses, as HOST or HOST:PORT. Write IPv6 as "
+            "[ADDRESS]:PORT.",
         ),
     ],
 ) -> None:
-    """Tell this node where other members are, after all of them have got other addresses.
+    """Tell this node the new addresses of other nodes.
 
-    Hosts whose addresses change one after the other find each other by themselves. Exits 1 where a
-    member does not answer there; it is looked for there all the same.
+    This is needed only if all nodes changed their addresses at the same time. Otherwise, nodes find
+    each other automatically. The exit code is 1 if a node does not respond at its new address. This
+    node keeps trying that address.
+
+    Examples:
+        blixard cluster locate node2=192.0.2.12 node3=192.0.2.13
     """
     known = {member.name: member.address for member in (await session.client.members()).members}
+    addresses = {
+        name: with_port(place, known.get(name, ""))
+        for name, place in mapping(places, "NAME=ADDRESS").items()
+    }
+    if len(addresses) > 1 and (unknown := [name for name in addresses if name not in known]):
+        session.member = unknown[0]
+        raise BlixardError(Code.NOT_FOUND, f"there is no node {', '.join(unknown)}", field="name")
     results = []
-    for name, place in mapping(places, "NAME=ADDRESS").items():
-        session.member, address = name, with_port(place, known.get(name, ""))
+    for name, address in addresses.items():
+        session.member = name
         reply = await session.client.locate_member(name, address)
         results.append({"name": name, "address": address, "error": reply.error})
     session.show(results, lambda: "".join(map(_located, results)))
@@ -103,7 +134,7 @@ async def locate(
         raise typer.Exit(FAILED)
 
 
-@command(app, "remove", asks="Remove {name} from the cluster for good")
+@command("cluster remove", asks="Permanently remove {name} from the cluster")
 async def remove(
     session: Session,
     name: Name,
@@ -111,16 +142,20 @@ async def remove(
         bool,
         typer.Option(
             "--data-lost",
-            help="Give up what it alone has. VMs with a copy on another node stay, and are off.",
+            help="Remove the node even if it has the only copy of VMs, volumes or images, and "
+            "delete their records. VMs with a replica on another node are kept, stopped.",
         ),
     ] = False,
 ) -> None:
-    """Remove a member, which may be dead.
+    """Remove a node from the cluster permanently.
 
-    The others do not talk to it from then on. One that still has VMs, volumes, or the only copy of
-    an image stays, unless --data-lost says that these are gone. Without it, the refusal says what
-    would be lost, and which VMs would stay since they have a copy. A member also stays if it has
-    the only replica of a VM whose own disks are lost or cannot be checked.
+    The node may be down. The removal is refused if the node has VMs, volumes, the only replica of
+    an image, or the only replica of a VM whose own disks are lost or cannot be checked. The refusal
+    lists what --data-lost would delete and which VMs would be kept. See
+    docs/operations/disaster-recovery.md.
+
+    Examples:
+        blixard cluster remove node2
     """
     session.member = name
     had = await session.client.list_vms(node=name) if data_lost else ()
@@ -131,64 +166,97 @@ async def remove(
         {"name": name, "removed": True} | ({"kept": [vm.spec.name for vm in kept]} if kept else {}),
         _REMOVED.format(name=name),
         *(
-            f"{vm.spec.name} is kept on {vm.node}, as its copy had it, and is off: start it once "
-            f"the host of {name} is"
+            (
+                f"{vm.spec.name} is kept on {vm.node}, from its replica, and is stopped: start "
+                f"it only after the host of {name} is powered off"
+            )
             for vm in kept
         ),
     )
 
 
-@command(app, "backup")
+@command("cluster backup")
 async def backup(
     session: Session,
     file: Annotated[Path, typer.Argument(metavar="FILE", help="The file to write.")],
-    force: Annotated[bool, typer.Option("--force", help="Replace FILE where it exists.")] = False,
+    force: Annotated[bool, typer.Option("--force", help="Overwrite FILE if it exists.")] = False,
 ) -> None:
-    """Write the cluster's state to a file: VMs, images, tokens and members, as records.
+    """Save the cluster's state, without disks, to a file.
 
-    Disks and images are not in it, nor are secrets: user-data stays sealed under a key that is in
-    each node's pki directory. blixardd --restore FILE begins anew with it.
+    The file contains the records of VMs, images, tokens and nodes. To back up VMs with their disks,
+    use 'blixard vm backup'.
+
+    The file contains no plain-text secrets: user-data stays encrypted with a key in each node's pki
+    directory. Restore the state with 'blixardd --restore FILE'. See
+    docs/operations/disaster-recovery.md.
+
+    Examples:
+        blixard cluster backup state.backup
     """
     size = await session.client.backup_state(file, overwrite=force)
     session.result(
-        {"file": str(file), "size_bytes": size}, f"the state is in {file} ({format_bytes(size)})"
+        {"file": str(file), "size_bytes": size},
+        f"the cluster state is saved to {file} ({format_bytes(size)})",
     )
 
 
-@command(tokens, "create")
+@command("cluster token create")
 async def create(
     session: Session,
     role: Annotated[
         MemberRole | None,
-        typer.Option(help="What hosts become. Default: one host a voter, up to 7; else agents."),
+        typer.Option(
+            help="Raft role of the joining hosts. Default: voter for a single host if there are "
+            "fewer than 7 voters, and agent otherwise."
+        ),
     ] = None,
     uses: Annotated[
-        int, typer.Option(min=1, max=1000, metavar="N", help="How many hosts may join by it.")
+        int,
+        typer.Option(
+            min=1, max=1000, metavar="N", help="Number of hosts that can join with this token."
+        ),
     ] = 1,
     ttl: Annotated[
         int | None,
         typer.Option(
-            parser=seconds, metavar="TIME", help="How long it is valid: 30m, 2d. Default: 1h."
+            parser=seconds,
+            metavar="TIME",
+            help="Lifetime of the token, such as 30m or 2d. Default: 1h.",
         ),
     ] = None,
 ) -> None:
-    """Create an enrolment token and write it to standard output, once."""
+    """Create an enrolment token for joining hosts.
+
+    The token is printed once, to standard output.
+
+    Examples:
+        blixard cluster token create
+        blixard cluster token create --uses 5 --ttl 2d
+    """
     text, record = await session.client.create_enrolment(role=role, uses=uses, ttl_seconds=ttl or 0)
     shown = {"id": record.id, "role": record.role.value, "uses": uses, "token": text}
     session.show(shown, lambda: f"{text}\n")
-    made = f"one host {_a(record.role)}" if uses == 1 else f"{uses} hosts {record.role.value}s"
+    made = (
+        f"one host as {_a(record.role)}" if uses == 1 else f"{uses} hosts as {record.role.value}s"
+    )
     host = session.client.addresses[0].host or "NODE"
     session.note(_JOIN.format(makes=made, until=moment(record.expires_at_ms), host=host))
 
 
-@command(tokens, "list")
+@command("cluster token list", watchable=True)
 async def list_(
     session: Session,
     all_: Annotated[
-        bool, typer.Option("--all", help="Those too by which nobody can join any more.")
+        bool, typer.Option("--all", help="Include expired, revoked and used-up tokens.")
     ] = False,
 ) -> None:
-    """List enrolment tokens; their secrets are kept nowhere."""
+    """List enrolment tokens.
+
+    The secrets are not stored, so they cannot be shown.
+
+    Examples:
+        blixard cluster token list --all
+    """
     found = await session.client.enrolments()
     now_ms = time.time_ns() // 1_000_000
     if not all_:
@@ -198,28 +266,34 @@ async def list_(
     )
 
 
-@command(tokens, "revoke", asks="Revoke enrolment token {token_id}")
+@command("cluster token revoke", asks="Revoke enrolment token {token_id}")
 async def revoke(
     session: Session,
     token_id: Annotated[
-        str, typer.Argument(metavar="ID", help="As blixard cluster token list shows.")
+        str, typer.Argument(metavar="ID", help="ID from 'blixard cluster token list'.")
     ],
 ) -> None:
-    """Let nobody join by a token any more; who has joined stays."""
+    """Revoke an enrolment token.
+
+    Hosts that have already joined with the token are not affected.
+
+    Examples:
+        blixard cluster token revoke 5f3a9c01d2e4
+    """
     record = await session.client.revoke_enrolment(token_id)
     session.result(record, f"{record.id} is revoked")
 
 
 def _located(told: dict[str, str]) -> str:
     if told["error"]:
-        return f"{told['name']} does not answer yet: {told['error']}\n"
-    return f"{told['name']} answers at {told['address']}\n"
+        return f"{told['name']} does not respond yet: {told['error']}\n"
+    return f"{told['name']} responds at {told['address']}\n"
 
 
 def _said(session: Session, member: Member) -> None:
     later = member.votes is not (member.role is MemberRole.VOTER)
     soon = "; blixard cluster status shows when it is done" if later else ""
-    session.result(member, f"{member.name} is to be {_a(member.role)}{soon}")
+    session.result(member, f"{member.name} will be {_a(member.role)}{soon}")
 
 
 def _a(role: MemberRole) -> str:

@@ -8,29 +8,41 @@ import typer
 
 from blixard.cli.base.completion import node_names
 from blixard.cli.base.options import command
+from blixard.cli.base.precheck import missing_names
 from blixard.cli.base.session import Session
 from blixard.cli.views.nodes import node_details, node_table, state_line
 from blixard.model.errors import BlixardError, Code
 
-app = typer.Typer(help="Empty nodes before their hosts are serviced, and fill them again.")
-
-Name = Annotated[str, typer.Argument(metavar="NODE", help="Its name.", autocompletion=node_names)]
-Names = Annotated[
-    list[str], typer.Argument(metavar="NODE...", help="Their names.", autocompletion=node_names)
+Name = Annotated[
+    str, typer.Argument(metavar="NODE", help="Name of the node.", autocompletion=node_names)
 ]
-Reason = Annotated[str, typer.Option("--reason", metavar="TEXT", help="Why, for other people.")]
+Names = Annotated[
+    list[str],
+    typer.Argument(metavar="NODE...", help="Names of the nodes.", autocompletion=node_names),
+]
+Reason = Annotated[
+    str, typer.Option("--reason", metavar="TEXT", help="Reason to show in 'blixard node list'.")
+]
 
 
-@command(app, "list")
+@command("node list", watchable=True)
 async def list_(session: Session) -> None:
-    """List the nodes: whether each takes VMs, and how full it is."""
+    """List nodes with their state, capacity and usage.
+
+    Examples:
+        blixard node list
+    """
     found = (await session.client.nodes()).nodes
     session.show_list(found, [node.name for node in found], lambda: node_table(found))
 
 
-@command(app, "show")
+@command("node show")
 async def show(session: Session, name: Name) -> None:
-    """Show everything about a node."""
+    """Show the details of a node.
+
+    Examples:
+        blixard node show node1
+    """
     session.member = name
     found = {node.name: node for node in (await session.client.nodes()).nodes}
     if name not in found:
@@ -38,9 +50,16 @@ async def show(session: Session, name: Name) -> None:
     session.show(found[name], lambda: node_details(found[name]))
 
 
-@command(app, "cordon")
+@command("node cordon")
 async def cordon(session: Session, names: Names, reason: Reason = "") -> None:
-    """Have nodes take no new VMs, and start none. Guests that are on there stay on."""
+    """Stop placing and starting VMs on nodes.
+
+    Running guests are not affected. To migrate them away, use 'blixard node drain'.
+
+    Examples:
+        blixard node cordon node1 --reason 'failing fan'
+    """
+    await _require_nodes(session, names)
     for name in names:
         session.member = name
         reply = await session.client.cordon_node(name, reason=reason)
@@ -48,14 +67,30 @@ async def cordon(session: Session, names: Names, reason: Reason = "") -> None:
             session.result(reply.node, state_line(reply.node))
 
 
-@command(app, "uncordon")
+@command("node uncordon")
 async def uncordon(session: Session, names: Names) -> None:
-    """Have nodes take VMs again, and start those that were shut down for a drain.
+    """Allow nodes to accept VMs again.
 
-    A drain that is under way ends. VMs that are elsewhere stay there: see blixard node return.
+    A drain in progress ends, and VMs that a drain shut down are started. VMs that migrated away
+    stay on their new nodes: see 'blixard node return'.
+
+    Examples:
+        blixard node uncordon node1
     """
+    await _require_nodes(session, names)
     for name in names:
         session.member = name
         reply = await session.client.uncordon_node(name)
         if reply.node is not None:
             session.result(reply.node, state_line(reply.node))
+
+
+async def _require_nodes(session: Session, names: list[str]) -> None:
+    """Raise NOT_FOUND if several nodes are named and any of them does not exist."""
+
+    async def node_list() -> list[str]:
+        return [node.name for node in (await session.client.nodes()).nodes]
+
+    if missing := await missing_names(names, node_list):
+        session.member = missing[0]
+        raise BlixardError(Code.NOT_FOUND, f"there is no node {', '.join(missing)}", field="name")

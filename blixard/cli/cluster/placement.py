@@ -17,55 +17,62 @@ from blixard.model.placement import PlacementRules, Strategy
 from blixard.model.requests import PlacementRulesReply
 
 _STRATEGIES = {
-    Strategy.MOST_FREE: "the node with the most memory free",
-    Strategy.LEAST_FREE: "the fullest node that has room",
+    Strategy.MOST_FREE: "the node with the most free memory",
+    Strategy.LEAST_FREE: "the fullest node that has capacity",
     Strategy.SPREAD: "the node with the fewest VMs",
 }
 
 
-def add_to(app: typer.Typer) -> None:
-    """Register the command in its group."""
-    command(app, "placement")(placement)
-
-
+@command("cluster placement")
 async def placement(
     session: Session,
     memory_overcommit: Annotated[
         float | None,
         typer.Option(
-            min=0.1, max=100, metavar="FACTOR", help="Guests may have so much of a node's memory."
+            min=0.1,
+            max=100,
+            metavar="FACTOR",
+            help="Memory that guests can use, as a multiple of a node's memory. Above 1, a node "
+            "can run out of memory.",
         ),
     ] = None,
     cpu_overcommit: Annotated[
         float | None,
         typer.Option(
-            min=0.1, max=1000, metavar="FACTOR", help="So many virtual CPUs for each real one."
+            min=0.1, max=1000, metavar="FACTOR", help="Number of virtual CPUs per physical CPU."
         ),
     ] = None,
     host_memory: Annotated[
         int | None,
         typer.Option(
-            parser=size_mib, metavar="SIZE", help="Memory of each node that guests never get."
+            parser=size_mib, metavar="SIZE", help="Memory to reserve for the host on each node."
         ),
     ] = None,
     free_disk: Annotated[
         float | None,
-        typer.Option(min=0, max=90, metavar="PERCENT", help="So much of each disk stays free."),
+        typer.Option(
+            min=0, max=90, metavar="PERCENT", help="Percentage of each node's disk to keep free."
+        ),
     ] = None,
     strategy: Annotated[
-        Strategy | None, typer.Option(help="Which of the nodes with room gets a new VM.")
+        Strategy | None,
+        typer.Option(help="How to choose among the nodes that have capacity for a new VM."),
     ] = None,
     enforce: Annotated[
         bool | None,
         typer.Option(
-            "--enforce/--no-enforce", help="Refuse what does not fit, or only warn of it."
+            "--enforce/--no-enforce", help="Refuse VMs that exceed the limits, or only warn."
         ),
     ] = None,
 ) -> None:
-    """Show how full nodes may be and which of them gets a VM, or change it.
+    """Show or change overcommit limits and placement strategy.
 
-    Who sets a limit enforces all of them, unless --no-enforce is given. Guests that are on run on,
-    however full their node is.
+    Setting any limit enforces all limits, unless you pass --no-enforce. Running guests are not
+    affected, even on a node that exceeds the limits. See docs/guides/placement.md.
+
+    Examples:
+        blixard cluster placement
+        blixard cluster placement --memory-overcommit 1.2 --strategy spread
     """
     given = {
         "memory_per_mille": _per_mille(memory_overcommit, 1000),
@@ -81,7 +88,7 @@ async def placement(
         wanted = msgspec.structs.replace(PlacementRules(), **changes)
         reply = await client.set_placement_rules(wanted, list(changes))
         if not reply.changed:
-            session.note("the rules are as they were")
+            session.note("the placement rules are unchanged")
     else:
         reply = await client.placement_rules()
     nodes = (await client.nodes()).nodes
@@ -94,15 +101,18 @@ def _per_mille(value: float | None, unit: int) -> int | None:
 
 def _details(reply: PlacementRulesReply, nodes: tuple[Node, ...]) -> str:
     rules = reply.rules
-    own = f"{rules.host_memory_mib} MiB that are the host's"
+    own = f"{rules.host_memory_mib} MiB reserved for the host"
     lines = (
-        ("a new VM goes to", _STRATEGIES[rules.strategy]),
-        ("memory for guests", f"{rules.memory_per_mille / 1000:g} times a node's, without {own}"),
-        ("virtual CPUs", f"{rules.cpus_per_mille / 1000:g} for each real one"),
+        ("strategy", _STRATEGIES[rules.strategy]),
+        (
+            "memory for guests",
+            f"{rules.memory_per_mille / 1000:g} times node memory, excluding {own}",
+        ),
+        ("virtual CPUs", f"{rules.cpus_per_mille / 1000:g} per physical CPU"),
         ("disk kept free", f"{rules.free_disk_per_mille / 10:g} %"),
         (
-            "what does not fit",
-            "is refused" if rules.enforced else "gets a warning, until a limit is set",
+            "exceeding a limit",
+            "is refused" if rules.enforced else "causes a warning, until a limit is set",
         ),
     )
     return "\n".join((pairs(lines), node_table(nodes)))

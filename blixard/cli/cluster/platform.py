@@ -13,42 +13,52 @@ from blixard.model.platform import NO_BOOT_ROM, GuestCpu, Platform
 from blixard.model.requests import PlatformReply
 
 
-def add_to(app: typer.Typer) -> None:
-    """Register the command in its group."""
-    command(app, "platform")(platform)
-
-
+@command("cluster platform")
 async def platform(
     session: Session,
     higher: Annotated[
-        bool, typer.Option("--raise", help="Have new VMs get the newest that all members have.")
+        bool,
+        typer.Option(
+            "--raise", help="Set the baseline for new VMs to the newest that all nodes support."
+        ),
     ] = False,
     dry_run: Annotated[
         bool,
-        typer.Option("--dry-run", help="With --raise: say what that would do, and do nothing."),
+        typer.Option("--dry-run", help="With --raise: show the new baseline. Change nothing."),
     ] = False,
 ) -> None:
-    """Show the machine and the CPU that new VMs get, and what the members could give them.
+    """Show or raise the CPU baseline for new VMs.
 
-    A guest can move live to each node that can give them. They are set by the first VM, and from
-    then on by --raise alone: say it once all hosts are upgraded, or when an older one has joined.
-    Existing VMs keep theirs: blixard vm update NAME --platform current changes that.
+    The baseline (platform) is a CPU model and a machine type. A guest can migrate live to every
+    node that supports its baseline. The first VM sets the baseline, and afterwards only --raise
+    changes it. Use --raise after upgrading all hosts, or after an older host has joined.
+
+    Existing VMs keep their baseline until you run 'blixard vm update NAME --platform current'.
+
+    Examples:
+        blixard cluster platform
+        blixard cluster platform --raise --dry-run
     """
     if dry_run and not higher:
-        raise typer.BadParameter("only together with --raise", param_hint="--dry-run")
+        raise typer.BadParameter("requires --raise", param_hint="--dry-run")
     client = session.client
     reply = await (client.raise_platform(dry_run=dry_run) if higher else client.platform())
     if higher and not reply.changed:
-        session.note("it is as it was: the members have nothing newer in common")
+        session.note("the platform is unchanged: the nodes have no newer baseline in common")
     session.show(reply, lambda: "" if session.settings.quiet else _details(reply))
 
 
 def _details(reply: PlatformReply) -> str:
     current, newest = reply.current, reply.newest
-    lines = [("new VMs", _platform(current) if current else "the first one sets the platform")]
+    lines = [
+        (
+            "new VMs",
+            _platform(current) if current else "not set yet: the first VM sets the platform",
+        )
+    ]
     if newest is not None:
         lines.append(("would be" if reply.changed else "possible", _platform(newest)))
-    lines.append(("no other", reply.why_none))
+    lines.append(("cannot raise", reply.why_none))
     members = table(
         ("NODE", "RUNS ON", "CPU", "MACHINE", "LACKS"),
         (

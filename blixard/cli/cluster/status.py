@@ -15,14 +15,16 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import GetClusterStatusReply
 
 
-def add_to(app: typer.Typer) -> None:
-    """Register the top-level commands."""
-    command(app, "status")(status)
-    command(app, "version")(version)
-
-
+@command("status")
 async def status(session: Session) -> None:
-    """Show the cluster. Exits 1 where it is not ready, 3 where nobody answers."""
+    """Show an overview of the cluster's health.
+
+    The exit code is 1 if the cluster is not ready, and 3 if the daemon is unreachable. For Raft
+    roles and quorum, use 'blixard cluster status'.
+
+    Examples:
+        blixard status
+    """
     health = await session.client.health()
     cluster = GetClusterStatusReply()
     members: tuple[Member, ...] = ()
@@ -57,6 +59,11 @@ async def _members(session: Session) -> tuple[Member, ...]:
         return ()
 
 
+@command("version")
 async def version(session: Session) -> None:
-    """Show the version of this command."""
+    """Show the version of this program.
+
+    Examples:
+        blixard version
+    """
     session.show({"version": blixard.__version__}, lambda: f"blixard {blixard.__version__}\n")

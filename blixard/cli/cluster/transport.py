@@ -13,18 +13,20 @@ from blixard.cli.base.tables import pairs, table
 from blixard.model.requests import TransportStatusReply
 from blixard.model.transport import CircuitState, TransportLink, TransportUse
 
-app = typer.Typer(help="See over what the members of the cluster call each other.")
-
 Name = Annotated[
-    str, typer.Argument(metavar="NAME", help="A member. Default: the node that is asked.")
+    str, typer.Argument(metavar="NAME", help="Name of the node. Default: the connected node.")
 ]
 
 
-@command(app, "status")
+@command("transport status")
 async def status(session: Session, name: Name = "") -> None:
-    """Show how a member calls the others: which transports work, and what each has carried.
+    """Show the transports from a node to the other nodes.
 
-    Counted since its daemon started. docs/transports.md says what is behind it.
+    The output shows which transports work, and counts their calls since the node's daemon started.
+    For the ports that they need, see docs/operations/firewall.md.
+
+    Examples:
+        blixard transport status node2
     """
     session.member = name
     found = await session.client.transport_status(name)
@@ -36,7 +38,7 @@ def _text(found: TransportStatusReply) -> str:
     if found.links:
         parts.append(_links(found.links))
     else:
-        parts.append("no call has gone to another member yet\n")
+        parts.append("this node has not called another node yet\n")
     if found.uses:
         parts.append(_uses(found.uses))
     return "\n".join(parts)
@@ -85,10 +87,8 @@ def _state(link: TransportLink) -> str:
     if link.state is CircuitState.CLOSED:
         return "works"
     if link.state is CircuitState.HALF_OPEN:
-        return "failed, being tried"
-    return (
-        f"failed, tried again in {link.retry_in_ms / 1000:.1f} s" if link.retry_in_ms else "failed"
-    )
+        return "failed, retrying"
+    return f"failed, retrying in {link.retry_in_ms / 1000:.1f} s" if link.retry_in_ms else "failed"
 
 
 def _ms(microseconds: int) -> str:

@@ -14,7 +14,10 @@ LOW_BYTES = 1 << 30
 def backup_stores(facts: Facts) -> Iterator[Finding]:
     """Yield findings for each store. VMs run without backup stores, so none is a failure."""
     if facts.daemon.stores_problem:
-        message = f"the daemon does not say how its stores are: {facts.daemon.stores_problem}"
+        message = (
+            "the daemon cannot report the state of its backup stores: "
+            f"{facts.daemon.stores_problem}"
+        )
         yield Finding(
             check="backups", level=Level.WARN, message=message, remedy="blixard vm backup stores"
         )
@@ -23,7 +26,7 @@ def backup_stores(facts: Facts) -> Iterator[Finding]:
         if store.problem:
             yield Finding(check="backups", level=Level.WARN, message=store.problem)
         elif store.free_bytes < LOW_BYTES:
-            remedy = "delete backups, or give it more room"
+            remedy = "delete backups, or add space to the store"
             yield Finding(check="backups", level=Level.WARN, message=usage, remedy=remedy)
         elif not (store.damaged_backups or store.damaged_packs):
             yield Finding(check="backups", level=Level.OK, message=usage)
@@ -34,11 +37,11 @@ def _damage(store: VmBackupStore) -> Iterator[Finding]:
     if store.damaged_backups:
         message = f"store {store.name} has damaged backups: {store.damaged_backups}"
         remedy = (
-            f"blixard vm backup list --store {store.name} names them; back their VMs up with "
-            "--full, and delete the backups that stay damaged"
+            f"list them with blixard vm backup list --store {store.name}; back up their VMs "
+            "with --full, and delete the backups that stay damaged"
         )
         yield Finding(check="backups", level=Level.WARN, message=message, remedy=remedy)
     elif store.damaged_packs:
         message = f"store {store.name} has damaged pack files: {store.damaged_packs}"
-        remedy = f"check its disks; blixard vm backup prune --store {store.name}"
+        remedy = f"check the store's disks; blixard vm backup prune --store {store.name}"
         yield Finding(check="backups", level=Level.WARN, message=message, remedy=remedy)

@@ -90,14 +90,16 @@ def config(facts: Facts) -> Iterator[Finding]:
     """Check the configuration file."""
     file = facts.config
     if file.unreadable:
-        yield _warn("config", f"{file.path} cannot be read: {file.unreadable}", "run this as root")
+        yield _warn(
+            "config", f"{file.path} cannot be read: {file.unreadable}", "run blixard doctor as root"
+        )
         return
     for problem in file.problems:
-        yield _fail("config", problem, "correct it; docs/configuration.md lists every key")
+        yield _fail("config", problem, "correct the setting; man blixard.toml lists every key")
     for warning in file.warnings:
-        yield _warn("config", warning, "remove the setting until a version has it")
+        yield _warn("config", warning, "remove the setting, which this version does not use")
     if not file.problems and not file.warnings:
-        yield _ok("config", file.path if file.present else f"no {file.path}: defaults hold")
+        yield _ok("config", file.path if file.present else f"no {file.path}: using the defaults")
 
 
 def qemu(facts: Facts) -> Iterator[Finding]:
@@ -111,7 +113,7 @@ def qemu(facts: Facts) -> Iterator[Finding]:
     if not facts.software.image_user:
         yield _warn(
             "qemu-img",
-            "the user blixard-img does not exist: qemu-img runs as one without a name",
+            "the user blixard-img does not exist: qemu-img runs under an unnamed user ID",
             "systemd-sysusers packaging/sysusers.d/blixard.conf; systemctl restart blixardd",
         )
     if facts.wanted.backend != "libvirt":
@@ -143,7 +145,7 @@ def libvirt(facts: Facts) -> Iterator[Finding]:
         yield _warn(
             "libvirt",
             f"{facts.wanted.libvirt_uri}: {facts.software.libvirt_problem}",
-            "blixardd runs as root: run this as root too, or join group libvirt",
+            "blixardd runs as root: run blixard doctor as root too, or join the group libvirt",
         )
 
 
@@ -152,9 +154,13 @@ def uefi(facts: Facts) -> Iterator[Finding]:
     if facts.wanted.backend != "libvirt":
         return
     if facts.software.uefi:
-        yield _ok("uefi", "firmware for guests that boot by UEFI")
+        yield _ok("uefi", "UEFI firmware is installed")
     else:
-        yield _warn("uefi", "no UEFI firmware: VMs boot by BIOS alone", "apt-get install ovmf")
+        yield _warn(
+            "uefi",
+            "UEFI firmware is not installed: VMs can boot only with BIOS",
+            "apt-get install ovmf",
+        )
 
 
 def tpm(facts: Facts) -> Iterator[Finding]:
@@ -162,11 +168,12 @@ def tpm(facts: Facts) -> Iterator[Finding]:
     if facts.wanted.backend != "libvirt":
         return
     if facts.software.swtpm:
-        yield _ok("tpm", "swtpm for guests that have a TPM")
+        yield _ok("tpm", "swtpm is installed")
     else:
         yield _warn(
             "tpm",
-            "swtpm or its tools are not installed: VMs with a TPM, as Windows 11's, do not start",
+            "swtpm or its tools are not installed: VMs with a TPM, such as Windows 11, "
+            "cannot start",
             "apt-get install swtpm swtpm-tools",
         )
 
@@ -174,34 +181,38 @@ def tpm(facts: Facts) -> Iterator[Finding]:
 def kvm(facts: Facts) -> Iterator[Finding]:
     """Check that guests run on KVM. Without KVM they are emulated, which works but is slow."""
     if facts.wanted.backend != "libvirt" or facts.wanted.accelerator == "tcg":
-        yield _ok("kvm", "not asked for")
+        yield _ok("kvm", "not required by the configuration")
         return
     bad = _fail if facts.wanted.accelerator == "kvm" else _warn
     if facts.kvm.runs_guest:
-        yield _ok("kvm", "a guest ran on KVM")
+        yield _ok("kvm", "a test guest ran on KVM")
     elif facts.kvm.device.mode is None and not facts.kvm.cpu_flag:
         yield bad(
             "kvm",
-            "the CPU offers no virtualisation: guests are emulated",
-            "enable VT-x or AMD-V in the firmware, or nested virtualisation in the outer host",
+            "the CPU has no hardware virtualization: guests are emulated",
+            "enable VT-x or AMD-V in the firmware, or nested virtualization on the outer host",
         )
     elif facts.kvm.device.mode is None:
         yield bad(
             "kvm",
-            "the CPU can, but there is no /dev/kvm: guests are emulated",
-            "modprobe kvm_intel (or kvm_amd); dmesg | grep kvm says why it refuses",
+            "the CPU supports virtualization, but /dev/kvm is missing: guests are emulated",
+            "modprobe kvm_intel (or kvm_amd); if that fails, see dmesg | grep kvm",
         )
     elif facts.kvm.runs_guest is None:
         yield (
-            _warn("kvm", "no guest was tried on it", "leave out --no-probe to have one tried")
+            _warn("kvm", "KVM was not tested", "omit --no-probe to boot a test guest")
             if facts.kvm.device.usable
-            else _warn("kvm", "not tried: this user may not open /dev/kvm", "run this as root")
+            else _warn(
+                "kvm",
+                "KVM was not tested: this user cannot open /dev/kvm",
+                "run blixard doctor as root",
+            )
         )
     else:
         yield bad(
             "kvm",
-            "/dev/kvm is there, but no guest ran on it in time: guests are emulated",
-            "nested virtualisation is broken or slow on this host; check the outer host",
+            "/dev/kvm exists, but the test guest did not run in time: guests are emulated",
+            "nested virtualization is broken or slow on this host; check the outer host",
         )
 
 
@@ -215,9 +226,9 @@ def kvm_device(facts: Facts) -> Iterator[Finding]:
     if not to_a_group and not device.mode & _OTHERS:
         yield _warn(
             "kvm-device",
-            f"{shown}: QEMU's user cannot open it, and libvirt probes QEMU anew for seconds "
-            "at every step",
-            "chgrp kvm /dev/kvm; chmod 0660 /dev/kvm (udev does it where it runs)",
+            f"{shown}: QEMU's user cannot open it, so libvirt probes QEMU again for each "
+            "operation, which takes seconds",
+            "chgrp kvm /dev/kvm; chmod 0660 /dev/kvm (udev normally does this)",
         )
     else:
         yield _ok("kvm-device", shown)
@@ -238,13 +249,13 @@ def group(facts: Facts) -> Iterator[Finding]:
         yield _warn(
             "group",
             f"{user} is not in group {name}",
-            f"sudo usermod -aG {name} {user}; log in anew",
+            f"sudo usermod -aG {name} {user}; log in again",
         )
     elif not facts.access.in_session:
         yield _warn(
             "group",
             f"{user} is in group {name}, but not in this login session",
-            f"log in anew, or: newgrp {name}",
+            f"log in again, or: newgrp {name}",
         )
     else:
         yield _ok("group", f"{user} is in group {name}")
@@ -266,8 +277,8 @@ def _socket(facts: Facts, socket: PathFacts) -> Finding:
             "socket", f"{shown}: every user is an administrator", "systemctl restart blixardd"
         )
     if facts.access.group_exists and socket.group != facts.access.group:
-        remedy = "systemctl restart blixardd, which gives it to the group"
-        return _warn("socket", f"{shown}, not of group {facts.access.group}", remedy)
+        remedy = "systemctl restart blixardd, which sets the socket's group"
+        return _warn("socket", f"{shown}, but should belong to group {facts.access.group}", remedy)
     return _ok("socket", shown)
 
 
@@ -275,9 +286,11 @@ def daemon(facts: Facts) -> Iterator[Finding]:
     """Check that the daemon is running and ready."""
     status = facts.daemon
     if status.healthy:
-        yield _ok("daemon", f"blixardd {status.version} serves at {status.endpoint}")
+        yield _ok("daemon", f"blixardd {status.version} is ready at {status.endpoint}")
     elif status.denied:
-        yield _warn("daemon", status.message, "join the group, or run this as root")
+        yield _warn(
+            "daemon", status.message, "join the socket's group, or run blixard doctor as root"
+        )
     elif status.version:
         yield _fail(
             "daemon", f"blixardd is not ready: {status.message}", "journalctl -u blixardd -n 50"
@@ -294,15 +307,15 @@ def ports(facts: Facts) -> Iterator[Finding]:
     """Check that no other process uses the daemon's ports."""
     for port in facts.ports:
         if not port.listening:
-            where = "nobody listens" if not facts.daemon.version else "free; opened on first use"
+            where = "not in use" if not facts.daemon.version else "free; opened on first use"
             yield _ok("port", f"{port.number} ({port.setting}): {where}")
         elif port.ours or (not port.process and facts.daemon.version):
             yield _ok("port", f"{port.number} ({port.setting}): blixardd")
         else:
             yield _fail(
                 "port",
-                f"{port.number} ({port.setting}) is taken by {port.process or 'another process'}",
-                f"stop it (ss -ltnp 'sport = :{port.number}'), or change {port.setting}",
+                f"{port.number} ({port.setting}) is in use by {port.process or 'another process'}",
+                f"stop that process (ss -ltnp 'sport = :{port.number}'), or change {port.setting}",
             )
 
 
@@ -313,17 +326,23 @@ def storage(facts: Facts) -> Iterator[Finding]:
     if disk.filesystem in VOLATILE:
         yield _fail(
             "storage",
-            f"{shown}, which a reboot empties",
-            "put node.data_dir on a disk: every VM and the node's identity live there",
+            f"{shown}, which is erased at reboot",
+            "put node.data_dir on a disk: it holds every VM and the node's identity",
         )
     elif disk.free_bytes < FREE_BYTES_MIN:
-        yield _fail("storage", shown, "free space: a full disk stops every write of the node")
+        yield _fail(
+            "storage",
+            shown,
+            "free some space: the node cannot write anything once the disk is full",
+        )
     elif disk.filesystem in NETWORK_FILESYSTEMS:
         yield _warn(
-            "storage", f"{shown}, a network file system", "use a local disk: each write is synced"
+            "storage",
+            f"{shown}, a network file system",
+            "use a local disk, because every write is synced",
         )
     elif disk.free_bytes < FREE_BYTES_LOW:
-        yield _warn("storage", shown, "blixard image list --output json | less; delete unused ones")
+        yield _warn("storage", shown, "delete unused images; see blixard image list")
     else:
         reflink = "with" if disk.filesystem in REFLINK else "without"
         yield _ok("storage", f"{shown} ({reflink} reflinks)")
@@ -333,14 +352,16 @@ def direct_io(facts: Facts) -> Iterator[Finding]:
     """Check for O_DIRECT, which is used for guests' disks if it is supported."""
     if facts.storage.direct_io is None:
         yield _warn(
-            "direct-io", f"not tried: {facts.storage.looked_at} is not writable", "run this as root"
+            "direct-io",
+            f"not tested: {facts.storage.looked_at} is not writable",
+            "run blixard doctor as root",
         )
     elif facts.storage.direct_io:
-        yield _ok("direct-io", f"{facts.storage.filesystem} takes O_DIRECT")
+        yield _ok("direct-io", f"{facts.storage.filesystem} supports O_DIRECT")
     else:
         yield _warn(
             "direct-io",
-            f"{facts.storage.filesystem} refuses O_DIRECT: guests' disks fill the page cache",
+            f"{facts.storage.filesystem} lacks O_DIRECT: guest disks fill the page cache",
             "use ext4, xfs or btrfs for node.data_dir",
         )
 
@@ -349,19 +370,19 @@ def certificate(facts: Facts) -> Iterator[Finding]:
     """Check the expiry of the node's certificate, which the daemon renews at startup."""
     cert = facts.certificate
     if cert.problem:
-        yield _warn("certificate", f"{cert.path}: {cert.problem}", "run this as root")
+        yield _warn("certificate", f"{cert.path}: {cert.problem}", "run blixard doctor as root")
     elif cert.not_after is None:
-        yield _ok("certificate", "none yet: the first start makes it")
+        yield _ok("certificate", "not created yet: the daemon creates it at its first start")
     elif cert.not_after <= facts.now:
         yield _fail(
             "certificate",
-            f"{cert.path} ended on {cert.not_after:%Y-%m-%d}",
+            f"{cert.path} expired on {cert.not_after:%Y-%m-%d}",
             "systemctl restart blixardd, which renews it",
         )
     elif cert.not_after - facts.now < CERTIFICATE_LOW:
         yield _warn(
             "certificate",
-            f"{cert.path} ends on {cert.not_after:%Y-%m-%d}",
+            f"{cert.path} expires on {cert.not_after:%Y-%m-%d}",
             "systemctl restart blixardd, which renews it",
         )
     else:
@@ -373,11 +394,12 @@ def hook(facts: Facts) -> Iterator[Finding]:
     if facts.wanted.backend != "libvirt":
         return
     if facts.system.hook:
-        yield _ok("hook", "libvirt asks which of our guests may start here")
+        yield _ok("hook", "the libvirt hook checks run permits before a guest starts")
     else:
         yield _warn(
             "hook",
-            "libvirt's hook is not installed: virsh can start a VM that runs on another node",
+            "the libvirt hook is not installed: virsh can start a VM that runs on another "
+            "node (split brain)",
             "install -D packaging/libvirt/hooks/qemu.d/blixard /etc/libvirt/hooks/qemu.d/blixard; "
             "systemctl try-reload-or-restart libvirtd",
         )
@@ -386,21 +408,21 @@ def hook(facts: Facts) -> Iterator[Finding]:
 def autostart(facts: Facts) -> Iterator[Finding]:
     """Check that a reboot shuts the guests down cleanly and starts the daemon again."""
     if not facts.system.node_unit:
-        yield _warn("autostart", "no systemd here", "start blixardd at boot by other means")
+        yield _warn("autostart", "systemd is not running", "start blixardd at boot by other means")
         return
     if facts.system.node_unit == "enabled":
-        yield _ok("autostart", "blixardd starts at boot, and the guests that were on")
+        yield _ok("autostart", "blixardd starts at boot and restarts the guests that were running")
     else:
         yield _warn(
             "autostart",
-            f"the unit blixardd is {facts.system.node_unit}: after a reboot nothing runs",
+            f"the unit blixardd is {facts.system.node_unit}: it will not start at boot",
             "systemctl enable blixardd",
         )
     if facts.wanted.backend == "libvirt" and facts.system.guests_unit != "enabled":
         yield _warn(
             "libvirt-guests",
-            f"the unit libvirt-guests is {facts.system.guests_unit}: a shutdown of the host "
-            "cuts the guests' power",
+            f"the unit libvirt-guests is {facts.system.guests_unit}: a host shutdown powers "
+            "off the guests without shutting them down",
             "ON_SHUTDOWN=shutdown in /etc/default/libvirt-guests; "
             "systemctl enable --now libvirt-guests",
         )
@@ -409,11 +431,15 @@ def autostart(facts: Facts) -> Iterator[Finding]:
 def confinement(facts: Facts) -> Iterator[Finding]:
     """Report the security module that confines guests. Its denials look like missing files."""
     if facts.system.selinux_enforcing:
-        yield _ok("confinement", "SELinux enforces; refusals: ausearch -m avc -ts recent")
+        yield _ok(
+            "confinement", "SELinux is enforcing; for denials, see ausearch -m avc -ts recent"
+        )
     elif facts.system.apparmor:
-        yield _ok("confinement", "AppArmor; refusals: journalctl -k --grep DENIED")
+        yield _ok(
+            "confinement", "AppArmor is enabled; for denials, see journalctl -k --grep DENIED"
+        )
     else:
-        yield _ok("confinement", "no AppArmor or SELinux: guests are confined by their user alone")
+        yield _ok("confinement", "no AppArmor or SELinux: only QEMU's user account confines guests")
 
 
 def guest_logs(facts: Facts) -> Iterator[Finding]:

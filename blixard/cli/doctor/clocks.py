@@ -11,12 +11,12 @@ from blixard.cli.views.clocks import clock_troubles, offset
 def clock(facts: Facts) -> Iterator[Finding]:
     """Check that the clock is synchronized. Tokens, certificates and request IDs depend on it."""
     if facts.system.clock_synchronized:
-        yield Finding(check="clock", level=Level.OK, message="synchronised")
+        yield Finding(check="clock", level=Level.OK, message="synchronized")
     else:
         yield Finding(
             check="clock",
             level=Level.WARN,
-            message="the kernel's clock is not synchronised",
+            message="the system clock is not synchronized",
             remedy="apt-get install systemd-timesyncd",
         )
 

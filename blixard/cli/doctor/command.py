@@ -28,21 +28,25 @@ DEFAULT_CONFIG = "/etc/blixard/blixard.toml"
 ANSWER_SECONDS = 5.0
 
 
-def add_to(app: typer.Typer) -> None:
-    """Register the command."""
-    command(app, "doctor")(doctor)
-
-
+@command("doctor")
 async def doctor(
     session: Session,
-    config: Annotated[Path, typer.Option(metavar="FILE", help="The daemon's settings.")] = Path(
-        DEFAULT_CONFIG
-    ),
+    config: Annotated[
+        Path, typer.Option(metavar="FILE", help="Configuration file of the daemon.")
+    ] = Path(DEFAULT_CONFIG),
     probe: Annotated[
-        bool, typer.Option("--probe/--no-probe", help="Run a tiny guest to see whether KVM works.")
+        bool,
+        typer.Option("--probe/--no-probe", help="Boot a small test guest to check that KVM works."),
     ] = True,
 ) -> None:
-    """Check this host and say what to do. Exits 1 where a node cannot work on it."""
+    """Check whether this host can run a node.
+
+    Each finding comes with a remedy. The daemon does not have to be running. The exit code is 1 if
+    a problem prevents the node from working. See docs/operations/troubleshooting.md.
+
+    Examples:
+        sudo blixard doctor
+    """
     facts = await gather(session, config, probe=probe)
     findings = judge(facts)
     session.show(findings, lambda: text(findings, quiet=session.settings.quiet))
@@ -128,17 +132,11 @@ async def _with_stores(client: AsyncClient, daemon: Daemon) -> Daemon:
 
 
 async def _daemon(session: Session, settings: Settings) -> Daemon:
-    from blixard.client.aio import AsyncClient  # noqa: PLC0415
-    from blixard.client.retry import RetryPolicy  # noqa: PLC0415
+    from blixard.cli.base.connect import open_client  # noqa: PLC0415
 
-    given = session.settings
-    endpoint = given.endpoint or f"unix://{settings.transport.http.unix_socket}"
-    client = AsyncClient(
-        endpoint,
-        token=given.token or "",
-        ca_file=given.ca_file or "",
-        timeout=ANSWER_SECONDS,
-        retry=RetryPolicy(attempts=1),
+    endpoint = session.settings.endpoint or f"unix://{settings.transport.http.unix_socket}"
+    client = open_client(
+        replace(session.settings, endpoint=endpoint), attempts=1, timeout=ANSWER_SECONDS
     )
     try:
         health = await client.health()

@@ -39,7 +39,7 @@ def gather(
 def judge(logs: GuestLogs) -> Iterator[Finding]:
     """Yield the finding for the log settings."""
     if logs.problem:
-        yield _finding(Level.WARN, f"not looked at: {logs.problem}", "run this as root")
+        yield _finding(Level.WARN, f"not checked: {logs.problem}", "run blixard doctor as root")
     elif logs.handler == "logd" and logs.max_bytes:
         most = -(-logs.max_bytes * (logs.max_backups + 1) // _MIB)
         yield _finding(Level.OK, f"a guest's serial log takes at most {most} MiB (virtlogd)")
@@ -48,14 +48,15 @@ def judge(logs: GuestLogs) -> Iterator[Finding]:
     elif logs.handler == "logd":
         yield _finding(
             Level.WARN,
-            "virtlogd does not rotate: a guest can fill the disk with what it prints",
-            f"take max_size = 0 out of {VIRTLOGD_CONF}; systemctl restart virtlogd",
+            "virtlogd does not rotate logs: a guest's serial output can fill the disk",
+            f"remove max_size = 0 from {VIRTLOGD_CONF}; systemctl restart virtlogd",
         )
     else:
         yield _finding(
             Level.WARN,
-            "QEMU itself writes guests' serial logs: a guest can fill the disk with what it prints",
-            f'take stdio_handler = "{logs.handler}" out of {QEMU_CONF}, restart libvirtd, and stop '
+            "QEMU writes the serial logs without rotation: a guest's serial output can "
+            "fill the disk",
+            f'remove stdio_handler = "{logs.handler}" from {QEMU_CONF}, restart libvirtd, and stop '
             f"and start the guests; or install packaging/logrotate.d/blixard as {LOGROTATE}",
         )
 

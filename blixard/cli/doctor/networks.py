@@ -39,7 +39,7 @@ def networks(facts: Facts) -> Iterator[Finding]:
         problem, remedy = "dnsmasq is not installed", "apt-get install dnsmasq-base"
     elif found.colliding_route:
         problem = f"{found.nat_subnet} overlaps the host's route {found.colliding_route}"
-        remedy = "set vm.nat_subnet to a network that is free"
+        remedy = "set vm.nat_subnet to an unused subnet"
     if problem:
         yield Finding(
             check="network-nat",
@@ -54,8 +54,8 @@ def networks(facts: Facts) -> Iterator[Finding]:
             yield Finding(
                 check=f"network-{name}",
                 level=Level.WARN,
-                message=f"the host has no bridge {bridge}: VMs on {name} do not start",
-                remedy=f"make the bridge, or correct [networks.{name}]",
+                message=f"the host has no bridge {bridge}: VMs on {name} cannot start",
+                remedy=f"create the bridge, or correct [networks.{name}]",
             )
         else:
             yield Finding(check=f"network-{name}", level=Level.OK, message=f"bridge {bridge}")

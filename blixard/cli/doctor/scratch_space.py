@@ -33,6 +33,7 @@ def scratch_space(facts: Facts) -> Iterator[Finding]:
         yield Finding(
             check="scratch",
             level=Level.WARN,
-            message=f"{shown}; a backup or replication of a guest that overwrites more fails",
-            remedy="free space, or mount a larger file system there while no guest runs",
+            message=f"{shown}; a backup or replication fails if the guest overwrites more "
+            "while it runs",
+            remedy="free some space, or mount a larger file system there while no guest is running",
         )

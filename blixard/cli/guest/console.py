@@ -19,35 +19,52 @@ Name = Annotated[
     str, typer.Argument(metavar="NAME", help="Name of the VM.", autocompletion=vm_names)
 ]
 Follow = Annotated[
-    bool, typer.Option("--follow/--no-follow", "-f", help="Show the log, and what comes.")
+    bool,
+    typer.Option(
+        "--follow/--no-follow", "-f", help="Print the serial log, and keep printing new output."
+    ),
 ]
 Tail = Annotated[
     int | None,
-    typer.Option(min=1, metavar="BYTES", help="Show only the last bytes of the log."),
+    typer.Option(
+        min=1, metavar="BYTES", help="Print only this many bytes from the end of the serial log."
+    ),
 ]
 
 
-def add_to(app: typer.Typer) -> None:
-    """Register the top-level command."""
-    command(app, "console")(console)
-
-
+@command("console")
 async def console(
     session: Session,
     name: Name,
-    log: Annotated[bool, typer.Option("--log", help="Show the log, also on a terminal.")] = False,
+    log: Annotated[
+        bool, typer.Option("--log", help="Print the serial log instead of attaching.")
+    ] = False,
     force: Annotated[
-        bool, typer.Option("--force", help="Take the console over from another session.")
+        bool,
+        typer.Option(
+            "--force",
+            help="Take over the console. The session that is attached now is disconnected.",
+        ),
     ] = False,
     follow: Follow = False,
     tail: Tail = None,
 ) -> None:
-    """Type on a VM's serial console; Ctrl-] leaves. Where no terminal is, show its log."""
+    """Attach to a VM's serial console.
+
+    Every key goes to the guest. Press Ctrl-] to detach. Without a terminal, the command prints the
+    serial log instead. 'blixard vm console' always prints the log, and never attaches.
+
+    Examples:
+        blixard console web1
+        blixard console web1 --log --tail 4096
+    """
     if force and (log or follow or tail):
-        raise typer.BadParameter("the log is open to everybody", param_hint="--force")
+        raise typer.BadParameter(
+            "cannot be combined with --log, --follow or --tail", param_hint="--force"
+        )
     if log or follow or tail or not terminal.interactive():
         if force:
-            raise typer.BadParameter("nobody is here to type", param_hint="--force")
+            raise typer.BadParameter("requires a terminal", param_hint="--force")
         await write_log(session, name, follow=follow, tail=tail)
     else:
         await _converse(session, name, force)
@@ -58,7 +75,7 @@ async def write_log(session: Session, name: str, *, follow: bool, tail: int | No
     session.vm = name
 
     def moved(node: str) -> None:
-        session.note(f"[{name} moved to {node}]")
+        session.note(f"[{name} migrated to {node}]")
 
     chunks = session.client.console(name, follow=follow, tail_bytes=tail or 0, on_move=moved)
     async with aclosing(chunks):
@@ -68,12 +85,14 @@ async def write_log(session: Session, name: str, *, follow: bool, tail: int | No
 
 async def _converse(session: Session, name: str, force: bool) -> None:
     session.vm = name
-    session.note(f"The console of {name}. Ctrl-] leaves; Enter wakes a silent guest.")
+    session.note(
+        f"Connected to the console of {name}. Press Ctrl-] to detach, or Enter for a prompt."
+    )
     fd, left = sys.stdin.fileno(), asyncio.Event()
     typed = terminal.keys(fd, left)
 
     def moved(node: str) -> None:
-        session.note(f"\r\n[{name} moved to {node}]\r")  # the terminal is in raw mode
+        session.note(f"\r\n[{name} migrated to {node}]\r")  # the terminal is in raw mode
 
     printed = session.client.open_console(name, typed, force=force, on_move=moved)
     with terminal.ended_by_signal() as signals:
@@ -86,7 +105,9 @@ async def _converse(session: Session, name: str, force: bool) -> None:
             raise typer.Exit(128 + signals[0]) from None
         finally:
             sys.stderr.write("\n")
-    session.note(f"Left the console of {name}." if left.is_set() else f"{name} is off.")
+    session.note(
+        f"Detached from the console of {name}." if left.is_set() else f"{name} has stopped."
+    )
 
 
 async def _until_left(printed: AsyncGenerator[bytes, None], left: asyncio.Event) -> None:

@@ -34,22 +34,22 @@ _STDIN_MAX = (1 << 20) + 1  # one byte over the limit, so that the daemon report
 _IN_GUEST = re.compile(r"([a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?):(/.*)", re.DOTALL)
 
 
-def add_to(app: typer.Typer) -> None:
-    """Register the commands."""
-    command(app, "exec")(exec_)
-    command(app, "cp")(cp)
-
-
+@command("vm exec")
 async def exec_(
     session: Session,
     name: Annotated[
         str, typer.Argument(metavar="NAME", help="Name of the VM.", autocompletion=vm_names)
     ],
     argv: Annotated[
-        list[str], typer.Argument(metavar="-- COMMAND [ARGUMENT]...", help="What to run.")
+        list[str],
+        typer.Argument(
+            metavar="-- COMMAND [ARGUMENT]...",
+            help="The program and its arguments. No shell interprets them.",
+        ),
     ],
     env: Annotated[
-        list[str] | None, typer.Option(metavar="NAME=VALUE", help="Set a variable; repeatable.")
+        list[str] | None,
+        typer.Option(metavar="NAME=VALUE", help="Set an environment variable. Repeatable."),
     ] = None,
     no_stdin: Annotated[
         bool, typer.Option("--no-stdin", "-n", help="Do not read standard input.")
@@ -57,24 +57,31 @@ async def exec_(
     patience: Annotated[
         int | None,
         typer.Option(
-            "--timeout", parser=seconds, metavar="TIME", help="Kill it after so long. Default: 1m."
+            "--timeout",
+            parser=seconds,
+            metavar="TIME",
+            help="Kill the program after this time. Default: 1m.",
         ),
     ] = None,
 ) -> None:
-    """Run a program in a VM through its guest agent, as root; its exit code becomes this one's.
+    """Run a program in a VM through the guest agent.
 
-    Standard input is passed on unless it is a terminal. 128 and the signal's number where a
-    signal ended it, 255 where it did not run.
+    The program runs as root. Standard input is forwarded unless it is a terminal. The command exits
+    with the program's exit code, with 128 plus the signal number if a signal ended the program, or
+    with 255 if the program did not run.
 
-    Example: blixard vm exec web1 -- systemctl is-active nginx
+    Examples:
+        blixard vm exec web1 -- systemctl is-active nginx
+        blixard vm exec web1 --timeout 10m -- sh -c 'apt-get -y upgrade'
     """
     session.vm, session.failure_code = name, FAILURE
+    environment = mapping(env, "--env")
     given = b"" if no_stdin or sys.stdin.isatty() else await _read_all(sys.stdin.fileno())
     items = session.client.exec_vm(
         name,
         argv,
         stdin=given,
-        environment=mapping(env, "--env"),
+        environment=environment,
         timeout_seconds=patience or 0,
     )
     kept = ExecInVmReply()
@@ -87,7 +94,7 @@ async def exec_(
     if not session.plain:
         session.show(kept, str)
     if kept.truncated:
-        session.note(f"the program in {name} was killed: it printed more than is taken")
+        session.note(f"the program in {name} was killed because its output exceeded the limit")
     code = SIGNALLED + kept.signal if kept.signal else kept.exit_code
     raise typer.Exit(code if kept.exited else FAILURE)
 
@@ -103,35 +110,48 @@ def _joined(kept: ExecInVmReply, item: ExecInVmReply) -> ExecInVmReply:
     )
 
 
+@command("vm cp")
 async def cp(
     session: Session,
-    source: Annotated[str, typer.Argument(metavar="SOURCE", help="PATH, or NAME:/PATH in a VM.")],
-    target: Annotated[str, typer.Argument(metavar="TARGET", help="NAME:/PATH in a VM, or PATH.")],
+    source: Annotated[
+        str, typer.Argument(metavar="SOURCE", help="A local PATH, or NAME:/PATH in a VM.")
+    ],
+    target: Annotated[
+        str, typer.Argument(metavar="TARGET", help="NAME:/PATH in a VM, or a local PATH.")
+    ],
     mode: Annotated[
-        str, typer.Option(metavar="OCTAL", help="Permissions in the VM. Default: the file's.")
+        str,
+        typer.Option(
+            metavar="OCTAL", help="Permissions of the file in the VM. Default: those of the source."
+        ),
     ] = "",
     recursive: Annotated[
-        bool, typer.Option("--recursive", "-r", help="Copy a directory with all that is in it.")
+        bool, typer.Option("--recursive", "-r", help="Copy a directory and its contents.")
     ] = False,
 ) -> None:
-    """Copy a file or a directory into a VM or out of one, through its guest agent.
+    """Copy files to or from a VM through the guest agent.
 
-    A target that ends with / , or is a directory here, keeps the source's name. A file that is
-    there is replaced, once all of the new one has arrived; a directory keeps what else is in it.
+    If the target ends with a slash or is a local directory, the copy keeps the source's name. An
+    existing file is replaced only after the new file has arrived completely. A directory is merged
+    into an existing directory.
 
-    Example: blixard vm cp site.conf web1:/etc/nginx/conf.d/
+    Examples:
+        blixard vm cp site.conf web1:/etc/nginx/conf.d/
+        blixard vm cp -r web1:/var/log/nginx .
     """
     guest_target, guest_source = _place(target), _place(source)
     if (guest_target is None) == (guest_source is None):
         raise typer.BadParameter(
-            "one side is a file here, the other NAME:/PATH in a VM", param_hint="SOURCE TARGET"
+            "one must be a local path, and the other NAME:/PATH in a VM", param_hint="SOURCE TARGET"
         )
     permissions = _mode(mode)
     if guest_target is not None and await asyncio.to_thread(Path(source).is_dir):
         if not recursive:
             raise typer.BadParameter(f"{source} is a directory: add -r", param_hint="SOURCE")
         if mode:
-            raise typer.BadParameter("only for a file, not a directory", param_hint="--mode")
+            raise typer.BadParameter(
+                "applies only to a file, not to a directory", param_hint="--mode"
+            )
         await _directory_to(session, source, guest_target)
         return
     if (
@@ -157,7 +177,7 @@ async def cp(
     else:
         assert guest_source is not None
         if mode:
-            raise typer.BadParameter("only for a file that goes into a VM", param_hint="--mode")
+            raise typer.BadParameter("applies only when copying into a VM", param_hint="--mode")
         session.vm = guest_source.name
         local = Path(target)
         if target.endswith("/") or await asyncio.to_thread(local.is_dir):
@@ -168,9 +188,9 @@ async def cp(
                 guest_source.name, guest_source.path, local, overwrite=True, progress=report
             )
     if not reply.verified:
-        session.note(f"VM {session.vm} has no sha256sum: its side of the copy is not verified")
+        session.note(f"VM {session.vm} has no sha256sum, so the copy was not verified in the guest")
     size = format_bytes(reply.size_bytes)
-    session.result(reply, f"{source} is in {target} ({size}, sha256 {reply.sha256})")
+    session.result(reply, f"{source} is copied to {target} ({size}, sha256 {reply.sha256})")
 
 
 async def _directory_to(session: Session, source: str, there: _Place) -> None:
@@ -209,13 +229,15 @@ def _last_name(path: str) -> str:
 
 def _tell(session: Session, copy: DirectoryCopy, source: str, target: str) -> None:
     for why in copy.left_out[:_LEFT_OUT_SHOWN]:
-        session.note(f"left out: {why}")
+        session.note(f"skipped: {why}")
     if (more := len(copy.left_out) - _LEFT_OUT_SHOWN) > 0:
-        session.note(f"left out: {more} more, which -o json lists")
+        session.note(f"skipped: {more} more; use -o json to list them")
     if not copy.verified:
-        session.note(f"VM {session.vm} has no sha256sum: its side of the copy is not verified")
+        session.note(f"VM {session.vm} has no sha256sum, so the copy was not verified in the guest")
     files = f"{copy.files} file{'' if copy.files == 1 else 's'}"
-    session.result(copy, f"{source} is in {target} ({files}, {format_bytes(copy.size_bytes)})")
+    session.result(
+        copy, f"{source} is copied to {target} ({files}, {format_bytes(copy.size_bytes)})"
+    )
 
 
 class _Place(NamedTuple):
@@ -235,7 +257,9 @@ def _mode(text: str) -> int | None:
     if not text:
         return None
     if not re.fullmatch(r"[0-7]{3,4}", text):
-        raise typer.BadParameter(f"{text!r} is not octal, as in 644 or 0755", param_hint="--mode")
+        raise typer.BadParameter(
+            f"{text!r} is not an octal mode, such as 644 or 0755", param_hint="--mode"
+        )
     return int(text, 8)
 
 

@@ -96,7 +96,7 @@ def local_address(text: str, name: str) -> UnixAddress | TcpAddress:
         return UnixAddress(text.removeprefix("unix:"), name)
     found = _TCP.fullmatch(text)
     if found is None or int(found["port"]) > _PORT_MAX:
-        raise typer.BadParameter("as unix:PATH or 127.0.0.1:PORT", param_hint=_OPTION)
+        raise typer.BadParameter("use unix:PATH or 127.0.0.1:PORT", param_hint=_OPTION)
     host = found["six"] or found["four"]
     try:
         loopback = ipaddress.ip_address(host).is_loopback
@@ -104,8 +104,8 @@ def local_address(text: str, name: str) -> UnixAddress | TcpAddress:
         loopback = False
     if not loopback:
         raise typer.BadParameter(
-            "only this machine's own addresses: a viewer is neither asked who it is nor "
-            "encrypted. From elsewhere, use ssh -L",
+            "must be a loopback address, because the viewer's connection is neither "
+            "authenticated nor encrypted. To connect from another machine, use ssh -L",
             param_hint=_OPTION,
         )
     return TcpAddress(host, int(found["port"]))

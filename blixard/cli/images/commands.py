@@ -11,11 +11,10 @@ import typer
 from blixard.cli.base.completion import image_references
 from blixard.cli.base.options import OfTenant, command
 from blixard.cli.base.parallel import raise_for, side_by_side
+from blixard.cli.base.precheck import lookup_failures, reject
 from blixard.cli.base.progress import transferring
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import image_parts
-from blixard.cli.images import import_
-from blixard.cli.images import replicas as image_copies
 from blixard.cli.images.replicas import Reference, chosen
 from blixard.cli.views.records import image_details, image_table
 from blixard.model.errors import BlixardError, Code
@@ -23,27 +22,32 @@ from blixard.model.image import Placing
 from blixard.model.requests import ImageTransfer
 from blixard.model.sizes import format_bytes
 
-app = typer.Typer(help="Import and look at VM images.")
 
-
-import_.add_to(app)
-
-
-@command(app, "list")
+@command("image list", watchable=True)
 async def list_(
     session: Session,
-    name: Annotated[str, typer.Option(metavar="NAME", help="Only versions of this image.")] = "",
+    name: Annotated[
+        str, typer.Option(metavar="NAME", help="List only the versions of this image.")
+    ] = "",
     tenant: OfTenant = "",
 ) -> None:
-    """List images."""
+    """List images.
+
+    Examples:
+        blixard image list --name debian
+    """
     images = await session.client.images(name=name, tenant=tenant)
     names = [f"{image.name}:{image.version}" for image in images]
     session.show_list(images, names, lambda: image_table(images))
 
 
-@command(app, "show")
+@command("image show")
 async def show(session: Session, reference: Reference) -> None:
-    """Show everything about an image; without a version, its newest."""
+    """Show the details of an image.
+
+    Examples:
+        blixard image show debian:12
+    """
     session.image = reference
     name, _, version = reference.partition(":")
     image = await session.client.image(name, version=version)
@@ -54,24 +58,30 @@ async def show(session: Session, reference: Reference) -> None:
     session.show(image, lambda: image_details(image, due))
 
 
-@command(app, "export")
+@command("image export")
 async def export(
     session: Session,
     reference: Reference,
     file: Annotated[Path, typer.Argument(metavar="FILE", help="The file to write.")],
-    force: Annotated[bool, typer.Option("--force", help="Replace FILE where it exists.")] = False,
+    force: Annotated[bool, typer.Option("--force", help="Overwrite FILE if it exists.")] = False,
 ) -> None:
-    """Write an image to a file here; it appears only when its hash is right."""
+    """Export an image to a local file.
+
+    The file appears only after its checksum has been verified.
+
+    Examples:
+        blixard image export debian:12 debian.qcow2
+    """
     name, version = await chosen(session, reference)
     with transferring(session.image, quiet=session.settings.quiet) as report:
         image = await session.client.export_image(
             name, version, file, overwrite=force, progress=report
         )
     size = format_bytes(image.size_bytes)
-    session.result(image, f"{session.image} is in {file} ({size}, sha256 {image.sha256})")
+    session.result(image, f"{session.image} is exported to {file} ({size}, sha256 {image.sha256})")
 
 
-@command(app, "verify")
+@command("image verify")
 async def verify(
     session: Session,
     reference: Annotated[
@@ -82,15 +92,20 @@ async def verify(
             autocompletion=image_references,
         ),
     ] = "",
-    all_: Annotated[bool, typer.Option("--all", help="Every image of the cluster.")] = False,
+    all_: Annotated[bool, typer.Option("--all", help="Verify every image in the cluster.")] = False,
 ) -> None:
-    """Read images back from the node's disk and compare their hash; 1 where one is damaged.
+    """Check the images on a node against their checksums.
 
-    No new VM starts from a damaged copy. The node fetches it again from another one that has it
-    whole; where none has, import the same content again.
+    The exit code is 1 if an image is damaged. No new VM starts from a damaged image replica. The
+    node repairs it from another node that has an intact replica. If no node has one, import the
+    same file again.
+
+    Examples:
+        blixard image verify debian:12
+        blixard image verify --all
     """
     if bool(reference) == all_:
-        raise typer.BadParameter("give an image or --all", param_hint="NAME[:VERSION]")
+        raise typer.BadParameter("give either an image or --all", param_hint="NAME[:VERSION]")
     if all_:
         # Images with the same content need to be verified only once.
         known = {image.sha256: image for image in await session.client.images()}
@@ -110,20 +125,32 @@ async def verify(
     if bad := sum(map(bool, found.values())):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"damaged images: {bad} of {len(found)}; they come again from nodes that have them "
-            "whole; where there is none, import the same content again",
+            f"damaged images: {bad} of {len(found)}; they are repaired from nodes that have "
+            "an intact replica. If no node has one, import the same file again",
         )
 
 
-@command(app, "delete", asks="Delete image {references}")
+@command(
+    "image delete",
+    asks="Delete image {references}",
+    validate=lambda given: [image_parts(reference) for reference in given["references"]],
+)
 async def delete(
     session: Session,
     references: Annotated[
         list[str],
-        typer.Argument(metavar="NAME:VERSION", help="Images.", autocompletion=image_references),
+        typer.Argument(
+            metavar="NAME:VERSION", help="The images to delete.", autocompletion=image_references
+        ),
     ],
 ) -> None:
-    """Delete images that no VM uses. One that cannot go does not keep the others."""
+    """Delete images that no VM uses.
+
+    An image that is in use does not prevent the deletion of the others.
+
+    Examples:
+        blixard image delete debian:11 --yes
+    """
     parts = {reference: image_parts(reference) for reference in references}
     if len(parts) == 1:
         session.image = references[0]
@@ -133,14 +160,17 @@ async def delete(
     under_way = {reference: session.about("") for reference in parts}
     for reference, about in under_way.items():
         about.image = reference
+
+    async def look_up(reference: str) -> None:
+        name, version = parts[reference]
+        await session.client.image(name, version=version)
+
+    reject(session, await lookup_failures(under_way, look_up), references)
     done, failed = await side_by_side(
         under_way, lambda reference: session.client.delete_image(*parts[reference])
     )
     session.result(list(done.values()), *(f"{reference} is deleted" for reference in done))
     raise_for(failed, list(parts))
-
-
-image_copies.add_to(app)
 
 
 async def _verified(session: Session, reference: str) -> str:
@@ -153,7 +183,5 @@ async def _verified(session: Session, reference: str) -> str:
                 report(item.done_bytes, item.total_bytes)
                 last = item
     if last is None or not last.done:
-        raise BlixardError(
-            Code.INTERNAL, f"the verification of {reference} ended without a verdict"
-        )
+        raise BlixardError(Code.INTERNAL, f"the verification of {reference} ended without a result")
     return last.problem

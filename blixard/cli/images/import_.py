@@ -30,11 +30,13 @@ from blixard.model.sizes import format_bytes
 PASSWORD_VARIABLE = "BLIXARD_SOURCE_PASSWORD"  # noqa: S105 - a variable name
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command to ``blixard image``."""
-    command(app, "import")(import_)
-
-
+@command(
+    "image import",
+    option_groups={
+        "Image options": "--name --version --metadata --tenant",
+        "Source options": "--on-node --checksum --format --user --header",
+    },
+)
 async def import_(
     session: Session,
     name: Annotated[str, typer.Option(metavar="NAME", help="Name of the image.")],
@@ -43,12 +45,16 @@ async def import_(
         str,
         typer.Argument(
             metavar="[FILE|URL|-]",
-            help="A file on this machine, an http, https or sftp URL to fetch, or - for standard "
-            "input.",
+            help="A local file, an http, https or sftp URL, or - for standard input.",
         ),
     ] = "",
     on_node: Annotated[
-        str, typer.Option("--on-node", metavar="PATH", help="A file on the node instead.")
+        str,
+        typer.Option(
+            "--on-node",
+            metavar="PATH",
+            help="Import a file from the node's own file system instead.",
+        ),
     ] = "",
     checksum: Annotated[
         str,
@@ -57,52 +63,65 @@ async def import_(
             "--sha256",
             "--sha512",
             metavar="SUM",
-            help="Refuse any other file. A SHA-256 or SHA-512, a line or a file of SHA256SUMS or "
-            "SHA512SUMS, or with a URL the https address of one.",
+            help="Expected checksum of the file: a SHA-256 or SHA-512 hash, a line of "
+            "SHA256SUMS or SHA512SUMS, or such a file. For a URL, it can also be the https "
+            "address of such a file.",
         ),
     ] = "",
     format_: Annotated[
-        ImageFormat | None, typer.Option("--format", help="What the image is. Default: detect it.")
+        ImageFormat | None,
+        typer.Option("--format", help="Disk format of the image. Default: detected automatically."),
     ] = None,
     metadata: Annotated[
-        list[str] | None, typer.Option(metavar="KEY=VALUE", help="Free text; repeatable.")
+        list[str] | None,
+        typer.Option(metavar="KEY=VALUE", help="Metadata to store with the image. Repeatable."),
     ] = None,
     tenant: Annotated[
         str,
         typer.Option(
             metavar="TENANT",
-            help="Whose it is to be: 'shared' is for everybody to use. "
-            "Default: your token's tenant, or 'default'.",
+            help="Owning tenant. All tenants can use the images of 'shared'. Default: your "
+            "token's tenant, or 'default'.",
         ),
     ] = "",
     user: Annotated[
         str,
         typer.Option(
             metavar="NAME[:PASSWORD]",
-            help=f"Log in to the URL's server. Without a password, {PASSWORD_VARIABLE} has it, "
-            "or it is asked for.",
+            help="Credentials for the URL. If you omit the password, it is read from "
+            f"{PASSWORD_VARIABLE} or prompted for.",
         ),
     ] = "",
     header: Annotated[
         list[str] | None,
         typer.Option(
             metavar="'NAME: VALUE'",
-            help="Send it to the URL's server; repeatable. @FILE has one in each line, where ps "
-            "does not show it.",
+            help="HTTP header for the URL. Repeatable. @FILE reads one header per line, which "
+            "keeps secrets out of ps.",
         ),
     ] = None,
 ) -> None:
-    """Import a disk under a name and a version, which mean these bytes for ever.
+    """Import a disk image from a file or URL.
 
-    It may be raw, qcow2, vmdk, vdi, vhd or vhdx; compressed by xz, gzip, zstd or bzip2; in a tar,
-    a zip or an OVA. After an interruption, the same command goes on where that one was.
+    An image is immutable: its name and version always refer to the same content. The format can be
+    raw, qcow2, vmdk, vdi, vhd or vhdx. The file can be compressed with xz, gzip, zstd or bzip2, or
+    packed in a tar, zip or OVA archive. To resume an interrupted import, run the same command
+    again.
+
+    Examples:
+        blixard image import debian.qcow2 --name debian --version 12
+        blixard image import https://example.org/d.qcow2 --name d --version 1
     """
     if bool(source) == bool(on_node):
-        raise typer.BadParameter("give a FILE here, a URL, or --on-node PATH", param_hint="FILE")
+        raise typer.BadParameter(
+            "give either a local FILE, a URL, or --on-node PATH", param_hint="FILE"
+        )
     if (user or header) and not is_url(source):
-        raise typer.BadParameter("they are for a URL", param_hint="--user, --header")
+        raise typer.BadParameter("valid only with a URL", param_hint="--user, --header")
     if source == "-" and sys.stdin.isatty():
-        raise typer.BadParameter("- reads a pipe or a file, not the terminal", param_hint="FILE")
+        raise typer.BadParameter(
+            "- requires a pipe or a file on standard input, not a terminal", param_hint="FILE"
+        )
     session.image = f"{name}:{version}"
     notes = mapping(metadata, "--metadata")
     checksum = await asyncio.to_thread(_checksum, checksum, _file_name(source or on_node))
@@ -159,8 +178,12 @@ def _line(reference: str, reply: ImageReply) -> str:
     image = reply.image
     size = f" ({format_bytes(image.size_bytes)}, sha256 {image.sha256})" if image else ""
     made = f" from {image.source.form}" if image and image.source and image.source.form else ""
-    same = f", with the content of {reply.same_as}, which is stored once" if reply.same_as else ""
-    done = f"is imported{made}" if reply.changed else "was there already"
+    same = (
+        f", with the same content as {reply.same_as}, which is stored only once"
+        if reply.same_as
+        else ""
+    )
+    done = f"is imported{made}" if reply.changed else "already exists"
     return f"{reference} {done}{size}{same}"
 
 
@@ -198,7 +221,7 @@ def _headers(given: list[str]) -> dict[str, str]:
         for line in filter(str.strip, lines):
             name, colon, value = line.partition(":")
             if not colon:
-                raise typer.BadParameter("a header is 'NAME: VALUE'", param_hint="--header")
+                raise typer.BadParameter("use the form 'NAME: VALUE'", param_hint="--header")
             headers[name.strip()] = value.strip()
     return headers
 
@@ -211,12 +234,13 @@ def _login(user: str) -> tuple[str, str]:
         return name, os.environ[PASSWORD_VARIABLE]
     if not sys.stdin.isatty():
         raise typer.BadParameter(
-            f"nobody is here to ask for the password: set {PASSWORD_VARIABLE}", param_hint="--user"
+            f"cannot prompt for the password without a terminal: set {PASSWORD_VARIABLE}",
+            param_hint="--user",
         )
     # With the event loop's SIGINT handler, Ctrl-C would not interrupt the prompt.
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
-        return name, getpass.getpass(f"Password of {name}: ")
+        return name, getpass.getpass(f"Password for {name}: ")
     except EOFError:
         raise typer.Exit(1) from None
     finally:

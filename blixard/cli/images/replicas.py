@@ -23,173 +23,253 @@ from blixard.model.transfer import TransferPhase
 
 Reference = Annotated[
     str,
-    typer.Argument(metavar="NAME[:VERSION]", help="An image.", autocompletion=image_references),
+    typer.Argument(
+        metavar="NAME[:VERSION]",
+        help="The image. The version defaults to the newest.",
+        autocompletion=image_references,
+    ),
 ]
 OneVersion = Annotated[
     str,
-    typer.Argument(metavar="NAME:VERSION", help="An image.", autocompletion=image_references),
+    typer.Argument(
+        metavar="NAME:VERSION", help="The image and its version.", autocompletion=image_references
+    ),
 ]
 Nodes = Annotated[
     list[str],
-    typer.Argument(metavar="NODE", help="Nodes by name, by a label as KEY=VALUE, or 'all'."),
+    typer.Argument(metavar="NODE", help="Node names, node labels as KEY=VALUE, or 'all'."),
 ]
 AnyNodes = Annotated[
     list[str] | None,
-    typer.Argument(metavar="NODE", help="As for pin. Default: wherever it was asked for."),
+    typer.Argument(
+        metavar="NODE",
+        help="Node names, node labels as KEY=VALUE, or 'all'. When you undo a request, the "
+        "default is all of its nodes.",
+    ),
 ]
-Node = Annotated[str, typer.Option(metavar="NODE", help="Default: the node that is asked.")]
-Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the copies are there.")]
+Node = Annotated[
+    str, typer.Option(metavar="NODE", help="Name of the node. Default: the connected node.")
+]
+Wait = Annotated[
+    bool, typer.Option("--wait/--no-wait", help="Wait until the transfers are complete.")
+]
 Patience = Annotated[
     int | None,
-    typer.Option("--timeout", parser=seconds, metavar="TIME", help="How long to wait: 90s, 1h."),
+    typer.Option(
+        "--timeout",
+        parser=seconds,
+        metavar="TIME",
+        help="Maximum time to wait, such as 90s or 1h. Default: no limit.",
+    ),
 ]
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands to ``blixard image``."""
+@command("image share")
+async def share(
+    session: Session,
+    reference: Reference,
+    replicas: Annotated[
+        int,
+        typer.Option(
+            min=0,
+            metavar="N",
+            help="Number of replicas. 0 uses the default from 'blixard image rules'.",
+        ),
+    ],
+    wait: Wait = True,
+    patience: Patience = None,
+) -> None:
+    """Set the number of replicas of an image.
 
-    @command(app, "share")
-    async def share(
-        session: Session,
-        reference: Reference,
-        replicas: Annotated[
-            int, typer.Option(min=0, metavar="N", help="So many; 0: as the rules say.")
-        ],
-        wait: Wait = True,
-        patience: Patience = None,
-    ) -> None:
-        """Have copies of an image on several nodes, spread over regions and zones."""
-        name, version = await chosen(session, reference)
-        reply = await session.client.replicate_image(name, version, replicas)
-        await _settled(session, reply, session.image, wait, patience)
+    The replicas are spread over regions and zones.
 
-    @command(app, "prefetch")
-    async def prefetch(
-        session: Session,
-        reference: Reference,
-        nodes: AnyNodes = None,
-        cancel: Annotated[bool, typer.Option("--cancel", help="Take such orders back.")] = False,
-        wait: Wait = True,
-        patience: Patience = None,
-    ) -> None:
-        """Have nodes fetch an image before a VM needs it.
+    Examples:
+        blixard image share debian:12 --replicas 3
+    """
+    name, version = await chosen(session, reference)
+    reply = await session.client.replicate_image(name, version, replicas)
+    await _settled(session, reply, session.image, wait, patience)
 
-        Example: blixard image prefetch debian:13.1 node2 zone=b
-        """
-        if not (nodes or cancel):
-            raise typer.BadParameter("on which nodes? A name, KEY=VALUE or all", param_hint="NODE")
-        # Cancelling needs an explicit version: the newest may not be the version that was
-        # requested.
-        parts = _parts(session, reference) if cancel else await chosen(session, reference)
-        on = _selectors(nodes or [])
-        reply = await session.client.prefetch_image(*parts, on, cancel=cancel)
-        await _settled(session, reply, session.image, wait and not cancel, patience)
 
-    @command(app, "pin")
-    async def pin(
-        session: Session,
-        reference: Reference,
-        nodes: Nodes,
-        wait: Wait = True,
-        patience: Patience = None,
-    ) -> None:
-        """Have nodes fetch an image, and keep it until it is unpinned."""
-        name, version = await chosen(session, reference)
-        reply = await session.client.pin_image(name, version, _selectors(nodes))
-        await _settled(session, reply, session.image, wait, patience)
+@command("image prefetch")
+async def prefetch(
+    session: Session,
+    reference: Reference,
+    nodes: AnyNodes = None,
+    cancel: Annotated[
+        bool, typer.Option("--cancel", help="Withdraw earlier prefetch requests.")
+    ] = False,
+    wait: Wait = True,
+    patience: Patience = None,
+) -> None:
+    """Transfer an image to nodes before a VM needs it.
 
-    @command(app, "unpin")
-    async def unpin(session: Session, reference: OneVersion, nodes: AnyNodes = None) -> None:
-        """Let copies go again when nobody needs them."""
+    Unlike a pinned replica, a prefetched replica can be evicted later.
+
+    Examples:
+        blixard image prefetch debian:12 node2 zone=b
+    """
+    if not (nodes or cancel):
+        raise typer.BadParameter("give a node name, KEY=VALUE or all", param_hint="NODE")
+    # Cancelling needs an explicit version: the newest may not be the version that was
+    # requested.
+    parts = _parts(session, reference) if cancel else await chosen(session, reference)
+    on = _selectors(nodes or [])
+    reply = await session.client.prefetch_image(*parts, on, cancel=cancel)
+    await _settled(session, reply, session.image, wait and not cancel, patience)
+
+
+@command("image pin")
+async def pin(
+    session: Session,
+    reference: Reference,
+    nodes: Nodes,
+    wait: Wait = True,
+    patience: Patience = None,
+) -> None:
+    """Keep an image on nodes until it is unpinned.
+
+    Nodes that lack the image fetch it.
+
+    Examples:
+        blixard image pin debian:12 all
+    """
+    name, version = await chosen(session, reference)
+    reply = await session.client.pin_image(name, version, _selectors(nodes))
+    await _settled(session, reply, session.image, wait, patience)
+
+
+@command("image unpin")
+async def unpin(session: Session, reference: OneVersion, nodes: AnyNodes = None) -> None:
+    """Allow an image's pinned replicas to be evicted.
+
+    Examples:
+        blixard image unpin debian:12 node2
+    """
+    name, version = _parts(session, reference)
+    reply = await session.client.unpin_image(name, version, _selectors(nodes or []))
+    session.result(reply, _said(reply, reference))
+
+
+@command("image drop")
+async def drop(session: Session, reference: OneVersion, node: Node = "") -> None:
+    """Remove an image's replica from a node.
+
+    The last replica, and a replica that a VM uses, cannot be removed.
+
+    Examples:
+        blixard image drop debian:12 --node node2
+    """
+    name, version = _parts(session, reference)
+    reply = await session.client.drop_image_copy(name, version, node=node)
+    session.result(reply, _said(reply, reference))
+
+
+@command("image copies", watchable=True)
+async def copies(session: Session, node: Node = "") -> None:
+    """List the image replicas on a node, and why each is kept.
+
+    Examples:
+        blixard image copies --node node2
+    """
+    found = await session.client.image_copies(node=node)
+    session.show(found, lambda: _store(found))
+
+
+@command("image transfers")
+async def transfers(
+    session: Session,
+    reference: Annotated[
+        str,
+        typer.Argument(
+            metavar="NAME[:VERSION]",
+            help="Show only the transfers of this image.",
+            autocompletion=image_references,
+        ),
+    ] = "",
+    node: Annotated[str, typer.Option(metavar="NODE", help="Filter by target node.")] = "",
+    follow: Annotated[
+        bool, typer.Option("--follow", "-f", help="Keep showing progress until Ctrl-C.")
+    ] = False,
+    cancel: Annotated[
+        bool, typer.Option("--cancel", help="Cancel the transfer of the image to the node.")
+    ] = False,
+) -> None:
+    """List, follow or cancel image transfers between nodes.
+
+    Examples:
+        blixard image transfers --follow
+        blixard image transfers debian:12 --node node2 --cancel
+    """
+    session.image = reference
+    name, _, version = reference.partition(":")
+    if cancel:
         name, version = _parts(session, reference)
-        reply = await session.client.unpin_image(name, version, _selectors(nodes or []))
-        session.result(reply, _said(reply, reference))
+        changed = await session.client.cancel_image_transfer(name, version, node=node)
+        status = "is cancelled" if changed else "was not in progress"
+        session.result({"changed": changed}, f"the transfer of {reference} {status}")
+    elif follow:
+        await _follow(session, name, version, node)
+    else:
+        found = await session.client.image_transfers(name, version=version, node=node)
+        _tell_silent(session, found.silent)
+        shown = found.transfers
+        session.show_list(
+            shown, [transfer.image for transfer in shown], lambda: transfer_table(shown)
+        )
 
-    @command(app, "drop")
-    async def drop(session: Session, reference: OneVersion, node: Node = "") -> None:
-        """Remove a node's copy of an image. The last one stays, and what a VM needs."""
-        name, version = _parts(session, reference)
-        reply = await session.client.drop_image_copy(name, version, node=node)
-        session.result(reply, _said(reply, reference))
 
-    @command(app, "copies")
-    async def copies(session: Session, node: Node = "") -> None:
-        """Show what a node has in its image store, and why."""
-        found = await session.client.image_copies(node=node)
-        session.show(found, lambda: _store(found))
+@command("image rules")
+async def rules(
+    session: Session,
+    replicas: Annotated[
+        int | None,
+        typer.Option(min=1, metavar="N", help="Default number of replicas of each image."),
+    ] = None,
+    predict: Annotated[
+        bool | None,
+        typer.Option(
+            "--predict/--no-predict", help="Prefetch the images that a node is likely to need."
+        ),
+    ] = None,
+    unused_days: Annotated[
+        int | None,
+        typer.Option(
+            min=0,
+            metavar="N",
+            help="Evict spare replicas that are unused for N days. 0 means never.",
+        ),
+    ] = None,
+    versions: Annotated[
+        int | None,
+        typer.Option(
+            min=0,
+            metavar="N",
+            help="Evict spare replicas once N newer versions exist. 0 means never.",
+        ),
+    ] = None,
+) -> None:
+    """Show or change the rules for image replicas.
 
-    @command(app, "transfers")
-    async def transfers(
-        session: Session,
-        reference: Annotated[
-            str,
-            typer.Argument(
-                metavar="NAME[:VERSION]", help="One image.", autocompletion=image_references
-            ),
-        ] = "",
-        node: Annotated[str, typer.Option(metavar="NODE", help="Only those to this node.")] = "",
-        follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on showing them.")] = False,
-        cancel: Annotated[
-            bool, typer.Option("--cancel", help="End the transfer of the image to the node.")
-        ] = False,
-    ) -> None:
-        """Show which images are on their way to which nodes, who sends them, and why."""
-        session.image = reference
-        name, _, version = reference.partition(":")
-        if cancel:
-            name, version = _parts(session, reference)
-            changed = await session.client.cancel_image_transfer(name, version, node=node)
-            status = "is cancelled" if changed else "was not under way"
-            session.result({"changed": changed}, f"the transfer of {reference} {status}")
-        elif follow:
-            await _follow(session, name, version, node)
-        else:
-            found = await session.client.image_transfers(name, version=version, node=node)
-            _tell_silent(session, found.silent)
-            shown = found.transfers
-            session.show_list(
-                shown, [transfer.image for transfer in shown], lambda: transfer_table(shown)
-            )
-
-    @command(app, "rules")
-    async def rules(
-        session: Session,
-        replicas: Annotated[
-            int | None, typer.Option(min=1, metavar="N", help="So many copies of each image.")
-        ] = None,
-        predict: Annotated[
-            bool | None,
-            typer.Option("--predict/--no-predict", help="Fetch what a node will probably need."),
-        ] = None,
-        unused_days: Annotated[
-            int | None,
-            typer.Option(
-                min=0, metavar="N", help="Spare copies go after so many days unused; 0: never."
-            ),
-        ] = None,
-        versions: Annotated[
-            int | None,
-            typer.Option(
-                min=0, metavar="N", help="They go when so many newer versions are there; 0: never."
-            ),
-        ] = None,
-    ) -> None:
-        """Show how the cluster keeps copies of images, or change it."""
-        given = {
-            "replicas": replicas,
-            "predict": predict,
-            "unused_days": unused_days,
-            "versions": versions,
-        }
-        changes = {key: value for key, value in given.items() if value is not None}
-        if changes:
-            wanted = msgspec.convert(changes, ImageRules)
-            reply = await session.client.set_image_rules(wanted, list(changes))
-            status = "are changed" if reply.changed else "are as they were"
-            session.result(reply, f"the rules for images {status}")
-            return
-        found = await session.client.image_rules()
-        session.show(found, lambda: _rules(found))
+    Examples:
+        blixard image rules
+        blixard image rules --replicas 2 --unused-days 30
+    """
+    given = {
+        "replicas": replicas,
+        "predict": predict,
+        "unused_days": unused_days,
+        "versions": versions,
+    }
+    changes = {key: value for key, value in given.items() if value is not None}
+    if changes:
+        wanted = msgspec.convert(changes, ImageRules)
+        reply = await session.client.set_image_rules(wanted, list(changes))
+        status = "are changed" if reply.changed else "are unchanged"
+        session.result(reply, f"the image rules {status}")
+        return
+    found = await session.client.image_rules()
+    session.show(found, lambda: _rules(found))
 
 
 async def chosen(session: Session, reference: str) -> tuple[str, str]:
@@ -234,12 +314,12 @@ async def _settled(
                     for transfer in left:
                         if transfer.lacking_bytes and transfer.node not in warned:
                             warned.add(transfer.node)
-                            session.note(f"{reference} waits: {transfer.problem}")
+                            session.note(f"{reference} is waiting: {transfer.problem}")
         for transfer in sorted(left, key=lambda transfer: not transfer.problem):
-            why = transfer.problem or f"it is {transfer.phase} after {patience} s"
-            raise BlixardError(
-                Code.UNAVAILABLE, f"{reference} did not come to {transfer.node}: {why}"
-            )
+            why = transfer.problem or f"still {transfer.phase} after {patience} s"
+            # Not UNAVAILABLE: that exit code tells a script that the daemon did not respond.
+            code = Code.FAILED_PRECONDITION if transfer.problem else Code.DEADLINE_EXCEEDED
+            raise BlixardError(code, f"cannot transfer {reference} to {transfer.node}: {why}")
         image = await session.client.image(name, version=version)
         reply = ImageReply(image=image, changed=reply.changed)
     session.result(reply, _said(reply, reference))
@@ -267,7 +347,9 @@ def _line(transfer: ImageTransfer) -> str:
 
 def _tell_silent(session: Session, silent: tuple[str, ...]) -> None:
     if silent:
-        session.note(f"no answer from {', '.join(silent)}: transfers to them may be missing")
+        session.note(
+            f"no response from {', '.join(silent)}: transfers to these nodes may be missing"
+        )
 
 
 def _said(reply: ImageReply, reference: str) -> str:
@@ -283,7 +365,7 @@ def _store(found: ListVmImageCopiesReply) -> str:
             format_bytes(replica.allocated_bytes),
             moment(replica.since_ms),
             "damaged" if replica.damaged else "ok",
-            replica.reason or "may go when room is needed",
+            replica.reason or "evicted when space is needed",
         )
         for replica in found.copies
     )
@@ -294,14 +376,14 @@ def _store(found: ListVmImageCopiesReply) -> str:
 def _rules(rules: ImageRules) -> str:
     days, versions = rules.unused_days, rules.versions
     reasons = (
-        f"after {days} days in which no VM was started from them" if days else "",
-        f"when {versions} newer versions are there" if versions else "",
-        "when room is needed",
+        f"after {days} days without a VM start" if days else "",
+        f"when {versions} newer versions exist" if versions else "",
+        "when space is needed",
     )
     return pairs(
         (
-            ("copies of each image", str(rules.replicas)),
-            ("fetch what will be needed", "yes" if rules.predict else "no"),
-            ("spare copies go", "; ".join(filter(None, reasons))),
+            ("replicas per image", str(rules.replicas)),
+            ("predictive prefetch", "yes" if rules.predict else "no"),
+            ("evict spare replicas", "; ".join(filter(None, reasons))),
         )
     )

@@ -22,7 +22,8 @@ AtOnce = Annotated[
         "--at-once",
         min=0,
         metavar="N",
-        help="So many VMs move at a time. Default: as many as the nodes' settings allow.",
+        help="Maximum number of concurrent migrations. Default: as many as the nodes' "
+        "settings allow.",
     ),
 ]
 Deadline = Annotated[
@@ -31,110 +32,133 @@ Deadline = Annotated[
         "--deadline",
         parser=seconds,
         metavar="TIME",
-        help="It fails where it takes longer: 30m, 2h. Default: it takes its time.",
+        help="Fail the operation if it takes longer than this, such as 30m or 2h. Default: "
+        "no deadline.",
     ),
 ]
 DryRun = Annotated[
-    bool, typer.Option("--dry-run", help="Only say what would be done, and how long.")
+    bool,
+    typer.Option("--dry-run", help="Show the plan and its estimated duration. Change nothing."),
 ]
-Detach = Annotated[bool, typer.Option("--detach", help="Do not wait until it is done.")]
+Detach = Annotated[
+    bool,
+    typer.Option("--detach", help="Return immediately. The operation continues in the cluster."),
+]
 AllVms = Annotated[
-    bool, typer.Option("--all", help="VMs that are off go too, as before the node leaves.")
+    bool, typer.Option("--all", help="Include stopped VMs, for example before you remove the node.")
 ]
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands to ``blixard node``."""
+@command(
+    "node drain",
+    option_groups={
+        "VM selection options": "--all --unmovable --force",
+        "Limit options": "--at-once --deadline",
+    },
+)
+async def drain(
+    session: Session,
+    name: Name,
+    unmovable: Annotated[
+        Unmovable,
+        typer.Option(
+            "--unmovable",
+            help="What to do if a VM cannot migrate: refuse the drain, shut the VM down until "
+            "the node is uncordoned, or leave it running on the node.",
+        ),
+    ] = Unmovable.REFUSE,
+    reason: Reason = "",
+    at_once: AtOnce = 0,
+    deadline: Deadline = None,
+    all_vms: AllVms = False,
+    force: Annotated[
+        bool,
+        typer.Option(
+            "--force",
+            help="Migrate even if advisory checks fail. A target node may then run short of "
+            "memory.",
+        ),
+    ] = False,
+    dry_run: DryRun = False,
+    detach: Detach = False,
+) -> None:
+    """Cordon a node and live-migrate its VMs to other nodes.
 
-    @command(app, "drain")
-    async def drain(
-        session: Session,
-        name: Name,
-        unmovable: Annotated[
-            Unmovable,
-            typer.Option(
-                "--unmovable",
-                help="What to do where a VM cannot move: begin nothing, shut it down until the "
-                "node is back, or leave it there.",
-            ),
-        ] = Unmovable.REFUSE,
-        reason: Reason = "",
-        at_once: AtOnce = 0,
-        deadline: Deadline = None,
-        all_vms: AllVms = False,
-        force: Annotated[
-            bool, typer.Option("--force", help="Though VMs had better not move as things are.")
-        ] = False,
-        dry_run: DryRun = False,
-        detach: Detach = False,
-    ) -> None:
-        """Move all guests of a node elsewhere, and have it take no new ones.
+    The drain continues in the cluster if you interrupt this command. Run the same command again to
+    follow it. After the maintenance, run 'blixard node return NODE --uncordon'.
 
-        They go on running. It belongs to the cluster: it goes on when this command ends, and the
-        same command attaches to it again.
+    Examples:
+        blixard node drain node1 --dry-run
+        blixard node drain node1 --reason 'new kernel' --deadline 30m
+    """
+    session.member = name
+    reply = await session.client.drain_node(
+        name,
+        reason=reason,
+        unmovable=unmovable,
+        at_once=at_once,
+        deadline_seconds=deadline or 0,
+        force=force,
+        all_vms=all_vms,
+        dry_run=dry_run,
+    )
+    nothing = f"no guest is running on {name}: the node {'would be' if dry_run else 'is'} cordoned"
+    await followed(session, reply, nothing, dry_run=dry_run, detach=detach)
 
-        Example: blixard node drain node1 --reason "new kernel" && ssh node1 reboot
-        """
-        session.member = name
-        reply = await session.client.drain_node(
-            name,
-            reason=reason,
-            unmovable=unmovable,
-            at_once=at_once,
-            deadline_seconds=deadline or 0,
-            force=force,
-            all_vms=all_vms,
-            dry_run=dry_run,
-        )
-        nothing = f"no guest is on {name}: it {'would be' if dry_run else 'is'} cordoned"
-        await followed(session, reply, nothing, dry_run=dry_run, detach=detach)
 
-    @command(app, "plan")
-    async def plan(session: Session, name: Name, all_vms: AllVms = False) -> None:
-        """Say where each guest of a node would go if it were drained now, and why.
+@command("node plan")
+async def plan(session: Session, name: Name, all_vms: AllVms = False) -> None:
+    """Show where a drain would migrate each VM, and why.
 
-        Where one cannot move, that is said as well.
-        """
-        session.member = name
-        reply = await session.client.drain_node(
-            name, unmovable=Unmovable.LEAVE, all_vms=all_vms, dry_run=True
-        )
-        await followed(session, reply, f"no guest is on {name}", dry_run=True)
+    The plan also lists the VMs that cannot migrate. Nothing is changed.
 
-    @command(app, "return")
-    async def return_(
-        session: Session,
-        name: Name,
-        all_vms: Annotated[
-            bool,
-            typer.Option(
-                "--all", help="Those too that no node was named for, if a drain moved them."
-            ),
-        ] = False,
-        uncordon: Annotated[
-            bool, typer.Option("--uncordon", help="Have the node take VMs again first.")
-        ] = False,
-        at_once: AtOnce = 0,
-        deadline: Deadline = None,
-        dry_run: DryRun = False,
-        detach: Detach = False,
-    ) -> None:
-        """Bring VMs back to their node: those that were put on it by name.
+    Examples:
+        blixard node plan node1
+    """
+    session.member = name
+    reply = await session.client.drain_node(
+        name, unmovable=Unmovable.LEAVE, all_vms=all_vms, dry_run=True
+    )
+    await followed(session, reply, f"no guest is running on {name}", dry_run=True)
 
-        Who cannot come is named, and stays where it is.
-        """
-        session.member = name
-        reply = await session.client.return_vms(
-            name,
-            which=Returning.ALL if all_vms else Returning.PINNED,
-            uncordon=uncordon,
-            at_once=at_once,
-            deadline_seconds=deadline or 0,
-            dry_run=dry_run,
-        )
-        await followed(
-            session, reply, f"no VM is to return to {name}", dry_run=dry_run, detach=detach
-        )
+
+@command("node return")
+async def return_(
+    session: Session,
+    name: Name,
+    all_vms: Annotated[
+        bool,
+        typer.Option(
+            "--all",
+            help="Also migrate back the VMs without a home node that the last drain moved away.",
+        ),
+    ] = False,
+    uncordon: Annotated[bool, typer.Option("--uncordon", help="Uncordon the node first.")] = False,
+    at_once: AtOnce = 0,
+    deadline: Deadline = None,
+    dry_run: DryRun = False,
+    detach: Detach = False,
+) -> None:
+    """Migrate VMs back to a node after maintenance.
+
+    By default, only the VMs whose home node it is return, such as those created with --node. VMs
+    that cannot migrate back are listed and keep running on their current node.
+
+    Examples:
+        blixard node return node1 --uncordon --all
+    """
+    session.member = name
+    reply = await session.client.return_vms(
+        name,
+        which=Returning.ALL if all_vms else Returning.PINNED,
+        uncordon=uncordon,
+        at_once=at_once,
+        deadline_seconds=deadline or 0,
+        dry_run=dry_run,
+    )
+    await followed(
+        session, reply, f"no VM needs to return to {name}", dry_run=dry_run, detach=detach
+    )
 
 
 async def followed(
@@ -154,7 +178,7 @@ async def followed(
         return
     operation = planned
     if not reply.changed:
-        session.note(f"that is under way already, as operation {operation.id}")
+        session.note(f"already in progress as operation {operation.id}")
     if detach or dry_run:
         session.result(operation, goes_on(operation))
         return

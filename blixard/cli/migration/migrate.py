@@ -11,95 +11,110 @@ import typer
 from blixard.cli.base.completion import node_names
 from blixard.cli.base.options import command
 from blixard.cli.base.parallel import raise_for, side_by_side
+from blixard.cli.base.precheck import lookup_failures
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import mib_per_second, seconds
 from blixard.cli.views.follow import watching
 from blixard.cli.views.operations import begun_line, outcome, plan_lines
 from blixard.cli.vm.power import Names
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError
 from blixard.model.operation import Operation
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the command to ``blixard vm``."""
+@command("vm migrate", option_groups={"Migration options": "--to --live --offline --limit --force"})
+async def migrate(
+    session: Session,
+    names: Names,
+    to: Annotated[
+        str,
+        typer.Option(
+            metavar="NODE",
+            help="Target node. Default: the scheduler chooses.",
+            autocompletion=node_names,
+        ),
+    ] = "",
+    live: Annotated[
+        bool, typer.Option("--live", help="Require a live migration: refuse a stopped VM.")
+    ] = False,
+    offline: Annotated[
+        bool,
+        typer.Option(
+            "--offline",
+            help="Shut the guest down, migrate it, and start it on the target. The guest is "
+            "down for the whole transfer.",
+        ),
+    ] = False,
+    force: Annotated[
+        bool,
+        typer.Option(
+            "--force",
+            help="Migrate even if advisory checks fail. The target node may then run short of "
+            "memory.",
+        ),
+    ] = False,
+    dry_run: Annotated[
+        bool,
+        typer.Option("--dry-run", help="Show the plan and its estimated duration. Change nothing."),
+    ] = False,
+    at_most: Annotated[
+        int | None,
+        typer.Option(
+            "--limit",
+            parser=mib_per_second,
+            metavar="SIZE",
+            help="Bandwidth limit per second, such as 100MiB.",
+        ),
+    ] = None,
+    wait: Annotated[
+        bool, typer.Option("--wait/--no-wait", help="Wait until the migration is complete.")
+    ] = True,
+    patience: Annotated[
+        int | None,
+        typer.Option(
+            "--timeout",
+            parser=seconds,
+            metavar="TIME",
+            help="Maximum time to wait. The migration continues afterwards. Default: no limit.",
+        ),
+    ] = None,
+) -> None:
+    """Migrate VMs to another node, live if they are running.
 
-    @command(app, "migrate")
-    async def migrate(
-        session: Session,
-        names: Names,
-        to: Annotated[
-            str,
-            typer.Option(
-                metavar="NODE", help="Default: where it fits best.", autocompletion=node_names
-            ),
-        ] = "",
-        live: Annotated[bool, typer.Option("--live", help="Refuse a VM that is off.")] = False,
-        offline: Annotated[
-            bool,
-            typer.Option("--offline", help="Shut the guest down for it, and start it there."),
-        ] = False,
-        force: Annotated[
-            bool, typer.Option("--force", help="Though it had better not move as things are.")
-        ] = False,
-        dry_run: Annotated[
-            bool, typer.Option("--dry-run", help="Only say what would be done, and how long.")
-        ] = False,
-        at_most: Annotated[
-            int | None,
-            typer.Option(
-                "--limit",
-                parser=mib_per_second,
-                metavar="SIZE",
-                help="Take no more of the network a second, as 100MiB.",
-            ),
-        ] = None,
-        wait: Annotated[
-            bool, typer.Option("--wait/--no-wait", help="Wait until they are there.")
-        ] = True,
-        patience: Annotated[
-            int | None,
-            typer.Option(
-                "--timeout",
-                parser=seconds,
-                metavar="TIME",
-                help="How long to wait; the move goes on. Default: to its end.",
-            ),
-        ] = None,
-    ) -> None:
-        """Move VMs to another node. A guest that runs goes on running there.
+    The disks migrate with the VM. The migration continues in the cluster if you interrupt this
+    command. Use 'blixard operation' to follow or cancel it. See docs/guides/live-migration.md.
 
-        The move belongs to the cluster: it goes on when this command ends.
+    Examples:
+        blixard vm migrate web1 --to node2
+        blixard vm migrate web1 web2 --dry-run
+    """
 
-        Example: blixard vm migrate web1 --to node2
-        """
+    async def begin(name: str) -> Operation:
+        operation = await session.client.migrate_vm(
+            name,
+            to,
+            live=live,
+            offline=offline,
+            force=force,
+            dry_run=dry_run,
+            mib_per_second=at_most or 0,
+        )
+        for note in () if dry_run else operation.notes:
+            session.note(f"{name}: {note}")
+        return operation
 
-        async def begin(name: str) -> Operation:
-            operation = await session.client.migrate_vm(
-                name,
-                to,
-                live=live,
-                offline=offline,
-                force=force,
-                dry_run=dry_run,
-                mib_per_second=at_most or 0,
-            )
-            for note in () if dry_run else operation.notes:
-                session.note(f"{name}: {note}")
-            return operation
+    if len(names) > 1 and not dry_run:
+        await _check_names(session, names)
+    if dry_run:
+        await _each(session, names, begin, plan_lines)
+    elif not wait:
+        await _each(session, names, begin, lambda operation: [begun_line(operation)])
+    else:
+        with watching(session, patience) as watch:
 
-        if len(names) > 1 and not dry_run:
-            await _check_names(session, names)
-        if dry_run:
-            await _each(session, names, begin, plan_lines)
-        elif not wait:
-            await _each(session, names, begin, lambda operation: [begun_line(operation)])
-        else:
-            with watching(session, patience) as watch:
+            async def whole(name: str) -> Operation:
+                return await watch.end(await begin(name))
 
-                async def whole(name: str) -> Operation:
-                    return await watch.end(await begin(name))
-
-                await _each(session, names, whole, lambda operation: [outcome(operation)])
+            await _each(session, names, whole, lambda operation: [outcome(operation)])
 
 
 async def _check_names(session: Session, names: list[str]) -> None:
@@ -107,21 +122,12 @@ async def _check_names(session: Session, names: list[str]) -> None:
 
     :raises SomeFailed: for the names that are not VMs.
     """
-
-    async def look_up(name: str) -> None:
-        try:
-            await session.client.vm(name)
-        except BlixardError as error:
-            # A policy may allow migrating a VM and forbid reading it.
-            if error.code is not Code.PERMISSION_DENIED:
-                raise
-
-    _, failed = await side_by_side({name: session.about(name) for name in names}, look_up)
+    failed = await lookup_failures({name: session.about(name) for name in names}, session.client.vm)
     if failed:
         with suppress(BlixardError):  # the failed lookups are what to report
             for node in (await session.client.nodes()).nodes:
                 if node.name in failed:
-                    failed[node.name].hint = f"{node.name} is a node: write --to {node.name}"
+                    failed[node.name].hint = f"{node.name} is a node: use --to {node.name}"
     raise_for(failed, names)
 
 

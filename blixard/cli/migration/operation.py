@@ -25,51 +25,69 @@ from blixard.cli.views.operations import (
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import ENDED, Operation, OperationState
 
-app = typer.Typer(help="Watch and end operations: moves of VMs, drains of nodes.")
-
 Which = Annotated[
     str,
     typer.Argument(
-        metavar="ID", help="Its id, or the name of its VM or node.", autocompletion=operation_ids
+        metavar="ID",
+        help="An operation ID, or the name of a VM or node for its newest operation.",
+        autocompletion=operation_ids,
     ),
 ]
 Patience = Annotated[
     int | None,
-    typer.Option("--timeout", parser=seconds, metavar="TIME", help="How long to wait: 90s, 1h."),
+    typer.Option(
+        "--timeout", parser=seconds, metavar="TIME", help="Maximum time to wait, such as 90s or 1h."
+    ),
 ]
 _ID = re.compile(r"[0-9a-f]{8}")
 
 
-@command(app, "list")
+@command("operation list", watchable=True)
 async def list_(
     session: Session,
     vm: Annotated[
-        str, typer.Option(metavar="VM", help="Only those of this VM.", autocompletion=vm_names)
+        str, typer.Option(metavar="VM", help="Filter by VM.", autocompletion=vm_names)
     ] = "",
     node: Annotated[
         str,
-        typer.Option(metavar="NODE", help="Only from or to this node.", autocompletion=node_names),
+        typer.Option(
+            metavar="NODE", help="Filter by source or target node.", autocompletion=node_names
+        ),
     ] = "",
     running: Annotated[
-        bool, typer.Option("--running", help="Without those that are over.")
+        bool, typer.Option("--running", help="List only operations that are in progress.")
     ] = False,
     tenant: OfTenant = "",
 ) -> None:
-    """List operations, the newest first."""
+    """List operations, newest first.
+
+    Examples:
+        blixard operation list --running --watch
+    """
     found = await session.client.operations(vm=vm, node=node, running=running, tenant=tenant)
     session.show_list(found, [operation.id for operation in found], lambda: operation_table(found))
 
 
-@command(app, "show")
+@command("operation show")
 async def show(session: Session, which: Which) -> None:
-    """Show everything about an operation."""
+    """Show the details of an operation.
+
+    Examples:
+        blixard operation show web1
+    """
     operation = await session.client.operation(await _id(session, which))
     session.show(operation, lambda: operation_details(operation))
 
 
-@command(app, "follow")
+@command("operation follow")
 async def follow(session: Session, which: Which, patience: Patience = None) -> None:
-    """Watch an operation to its end. Ctrl-C ends the watching alone."""
+    """Show an operation's progress until it ends.
+
+    Ctrl-C stops only the display. The operation continues.
+
+    Examples:
+        blixard operation follow web1
+    """
     operation = await session.client.operation(await _id(session, which))
     reported: list[tuple[OperationState, str]] = []
     vms = Told()
@@ -86,18 +104,23 @@ async def follow(session: Session, which: Which, patience: Patience = None) -> N
     session.result(operation, outcome(operation))
 
 
-@command(app, "cancel")
+@command("operation cancel")
 async def cancel(
     session: Session,
     which: Which,
     wait: Annotated[
-        bool, typer.Option("--wait/--no-wait", help="Wait until everything is as before.")
+        bool, typer.Option("--wait/--no-wait", help="Wait until the cancellation is complete.")
     ] = True,
     patience: Patience = None,
 ) -> None:
-    """End an operation: its VM stays where it is. Too late once its guest has gone over.
+    """Cancel a migration, drain or rebalance.
 
-    Of one with several VMs nothing new begins; a node that was being drained takes VMs again.
+    The VM stays on its source node. A migration cannot be cancelled after the switchover. An
+    operation on several VMs starts no further migrations, and a node that was being drained returns
+    to its previous state.
+
+    Examples:
+        blixard operation cancel web1
     """
     operation = await session.client.cancel_operation(await _id(session, which))
     if operation.waits_for:
@@ -109,22 +132,23 @@ async def cancel(
             )
         if operation.state is OperationState.COMPLETED:
             raise BlixardError(
-                Code.FAILED_PRECONDITION, f"that came too late: {outcome(operation)}"
+                Code.FAILED_PRECONDITION, f"too late to cancel: {outcome(operation)}"
             )
     if is_plan(operation):
-        session.result(operation, outcome(operation) if wait else f"{title(operation)} is to end")
+        session.result(
+            operation, outcome(operation) if wait else f"{title(operation)} is being cancelled"
+        )
         return
-    verb = "stays" if wait else "is to stay"
+    verb = "stays" if wait else "will stay"
     session.result(operation, f"{operation.name} {verb} on {operation.source}")
 
 
 @command(
-    app,
-    "resolve",
+    "operation resolve",
     asks=(
-        "If the host that it came from is not off, two copies of the VM run from now on, under the "
-        "same addresses, on disks that nobody can join again. Is that host off, and shall the VM "
-        "of operation {which} go on at its target"
+        "If the source host is still running, the VM will run twice (split brain), "
+        "with the same addresses and with disks that cannot be merged. Is the source "
+        "host powered off, and should the VM of operation {which} resume on the target"
     ),
 )
 async def resolve(
@@ -132,13 +156,21 @@ async def resolve(
     which: Which,
     host_is_off: Annotated[
         bool,
-        typer.Option("--host-is-off", help="You know that the host that it came from is off."),
+        typer.Option(
+            "--host-is-off",
+            help="Confirm that the source host is powered off. If it is still running, the VM "
+            "will run twice (split brain).",
+        ),
     ],
     patience: Patience = None,
 ) -> None:
-    """Let a VM go on whose copy is whole at its target, while its source does not answer.
+    """Finish a migration whose source host is down.
 
-    Look at the host itself, or cut its power. If it runs, two copies of the VM do.
+    Use this when the target has a complete copy of the VM and the source does not respond. The VM
+    resumes on the target node. Fence the source host first: check that it is off, or cut its power.
+
+    Examples:
+        blixard operation resolve web1 --host-is-off
     """
     operation = await session.client.resolve_operation(await _id(session, which), host_is_off=True)
     with watching(session, patience) as watch:
@@ -153,6 +185,6 @@ async def _id(session: Session, which: str) -> str:
     found = await session.client.operations(vm=which)
     found = found or tuple(filter(is_plan, await session.client.operations(node=which)))
     if not found:
-        why = f"there is no operation {which}, nor one of such a VM or node"
+        why = f"there is no operation {which}, and no VM or node of that name has an operation"
         raise BlixardError(Code.NOT_FOUND, why)
     return found[0].id

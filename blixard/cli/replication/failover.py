@@ -10,6 +10,7 @@ import typer
 from blixard.cli.base.completion import node_names, vm_names
 from blixard.cli.base.options import OfTenant, command
 from blixard.cli.base.parallel import raise_for, side_by_side
+from blixard.cli.base.precheck import missing_names, require_vms
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import owned
 from blixard.cli.base.wait import Patience, Wait, settled, telling
@@ -21,15 +22,14 @@ from blixard.model.sizes import format_bytes
 from blixard.model.vm import VmState, WaitCondition
 from blixard.model.vm_recovery import OldDisk
 
-old_disks = typer.Typer(help="The disks that recovered VMs have left on their old hosts.")
 
-
-def add_to(app: typer.Typer) -> None:
-    """Add the commands to ``blixard vm``."""
-    command(app, "recover")(recover)
-    app.add_typer(old_disks, name="old-disk")
-
-
+@command(
+    "vm recover",
+    option_groups={
+        "Failed node options": "--from --all --host-is-off",
+        "Target options": "--node --force",
+    },
+)
 async def recover(
     session: Session,
     names: Annotated[
@@ -41,14 +41,16 @@ async def recover(
         typer.Option(
             "--node",
             metavar="NODE",
-            help="Whose copy to take. Default: the newest.",
+            help="Use the replica on this node. Default: the newest replica.",
             autocompletion=node_names,
         ),
     ] = "",
     host_is_off: Annotated[
         bool,
         typer.Option(
-            "--host-is-off", help="You have made sure that it is. If it is not, two copies run."
+            "--host-is-off",
+            help="Confirm that the failed host is powered off (fencing). If it is still "
+            "running, the VM will run twice (split brain).",
         ),
     ] = False,
     from_node: Annotated[
@@ -56,34 +58,49 @@ async def recover(
         typer.Option(
             "--from",
             metavar="NODE",
-            help="The node that has failed: VMs that are elsewhere are left alone.",
+            help="The failed node. VMs on other nodes are skipped.",
             autocompletion=node_names,
         ),
     ] = "",
     all_: Annotated[
-        bool, typer.Option("--all", help="Recover all VMs of the node that --from names.")
+        bool, typer.Option("--all", help="Fail over all VMs of the node given by --from.")
     ] = False,
     force: Annotated[
         bool,
-        typer.Option("--force", help="Override placement rules, and a cordon of the new node."),
+        typer.Option(
+            "--force",
+            help="Fail over even if that violates the VM's placement rules, or the replica's "
+            "node is cordoned.",
+        ),
     ] = False,
     dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Only say what would be done, and what is lost.")
+        bool,
+        typer.Option(
+            "--dry-run",
+            help="Show which replica would be used and what would be lost. Change nothing.",
+        ),
     ] = False,
     wait: Wait = True,
     patience: Patience = None,
 ) -> None:
-    """Start VMs from their copies on other nodes, where their host or its disk is lost.
+    """Fail over VMs to their replicas on other nodes.
 
-    What a guest wrote after its copy was taken is not in it. Whatever the old host still has of the
-    disks is kept there: see blixard vm old-disk list.
+    Use this when a VM's host or disk is lost. The VM needs replication ('blixard vm update NAME
+    --copies 1'). Writes after the last replication are not in the replica. Any disks that remain on
+    the old host are kept: see 'blixard vm old-disk list'.
 
-    Example: blixard vm recover web1 --node node3 --host-is-off
+    For a VM without a replica, use 'blixard vm backup restore'. For a VM on a healthy node, use
+    'blixard vm migrate'. See docs/guides/replication.md.
+
+    Examples:
+        blixard vm recover web1 --dry-run
+        blixard vm recover --all --from node2 --host-is-off
     """
     if bool(names) == all_:
-        raise typer.BadParameter("give names or --all", param_hint="NAME")
+        raise typer.BadParameter("give either VM names or --all", param_hint="NAME")
     if all_ and not from_node:
         raise typer.BadParameter("name the failed node with --from", param_hint="--all")
+    await require_vms(session, names or [])
     names = names or await _vms_of(session, from_node)
     if not names:
         session.result([], f"no VM is on {from_node}: nothing to do")
@@ -106,7 +123,7 @@ async def recover(
     under_way = {name: session.about(name) for name in names}
     if len(under_way) == 1 and not all_:
         session.vm = names[0]
-        with telling(session, f"recovering {names[0]}", names[0]):
+        with telling(session, f"failing over {names[0]}", names[0]):
             reply = await one(names[0])
         session.result(reply, _line(reply, dry_run=dry_run))
         return
@@ -131,33 +148,40 @@ def _line(reply: RecoverVmReply, *, dry_run: bool) -> str:
     if failover is None:
         return f"{vm.spec.name} is on {vm.node}: nothing to do"
     age = roughly(max(failover.at_ms - failover.copy_at_ms, 0) / 1000)
-    copy = f"its copy of {moment(failover.copy_at_ms)}"
+    copy = f"its replica of {moment(failover.copy_at_ms)}"
     if not reply.changed:
         return (
-            f"{failover.name} was recovered on {failover.target} already, "
-            f"from {copy}: nothing to do"
+            f"{failover.name} has already failed over to {failover.target}, from {copy}: "
+            "nothing to do"
         )
-    lost = f"{copy}, {age} old: what it wrote on {failover.source} after that is lost"
+    lost = f"{copy}, {age} old: later writes on {failover.source} are lost"
     if failover.off_since:
-        lost = f"{copy}: it has been off since, so nothing is lost"
+        lost = f"{copy}: the VM has been stopped since then, so no data is lost"
     if dry_run:
-        return f"{failover.name} would be recovered on {failover.target} from {lost}"
+        return f"{failover.name} would fail over to {failover.target} from {lost}"
     return f"{failover.name} is {vm.status.state.value} on {failover.target}, from {lost}"
 
 
-@command(old_disks, "list")
+@command("vm old-disk list", watchable=True)
 async def list_(
     session: Session,
     name: Annotated[
-        str, typer.Argument(metavar="[NAME]", help="Only this VM's.", autocompletion=vm_names)
+        str,
+        typer.Argument(
+            metavar="[NAME]", help="Name of a VM. Default: all VMs.", autocompletion=vm_names
+        ),
     ] = "",
     node: Annotated[
         str,
-        typer.Option("--node", metavar="NODE", help="Only those there.", autocompletion=node_names),
+        typer.Option("--node", metavar="NODE", help="Filter by node.", autocompletion=node_names),
     ] = "",
     tenant: OfTenant = "",
 ) -> None:
-    """List old disks, with their files. They stay until they are deleted."""
+    """List old disks and their files.
+
+    Examples:
+        blixard vm old-disk list
+    """
     found = await session.client.old_disks(name, node=node, tenant=tenant)
     quiet = "".join(f"{disk.id}\n" for disk in found)
     session.show(list(found), lambda: quiet if session.settings.quiet else _table(found))
@@ -180,19 +204,33 @@ def _table(found: Sequence[OldDisk]) -> str:
     return owned(headers, rows, (disk.tenant for disk in found))
 
 
-@command(old_disks, "delete", asks="Delete the old disk {ids} for good")
+@command("vm old-disk delete", asks="Permanently delete old disk {ids}")
 async def delete(
     session: Session,
-    ids: Annotated[list[str], typer.Argument(metavar="ID", help="As the list has them.")],
+    ids: Annotated[
+        list[str], typer.Argument(metavar="ID", help="IDs from 'blixard vm old-disk list'.")
+    ],
 ) -> None:
-    """Delete old disks, with all that their guests wrote after the last copy."""
+    """Delete old disks.
+
+    Any data that the guest wrote after the last replication is lost permanently.
+
+    Examples:
+        blixard vm old-disk delete 5f3a9c01
+    """
+
+    async def known_ids() -> list[str]:
+        return [disk.id for disk in await session.client.old_disks()]
+
+    if missing := await missing_names(ids, known_ids):
+        raise BlixardError(Code.NOT_FOUND, f"there is no old disk {', '.join(missing)}", field="id")
     left = {key: await session.client.delete_old_disk(key) for key in dict.fromkeys(ids)}
     session.result(
         [{"id": key, "deleted": disk is None} for key, disk in left.items()],
         *(
             f"old disk {key} is deleted"
             if disk is None
-            else f"old disk {key} is deleted as soon as {disk.node} gets to it"
+            else f"old disk {key} is marked for deletion on {disk.node}"
             for key, disk in left.items()
         ),
     )

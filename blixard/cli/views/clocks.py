@@ -25,7 +25,7 @@ def clock_troubles(members: Sequence[Member]) -> Iterator[tuple[str, str]]:
             far = roughly(abs(ahead_ms) / 1000)
             where = "ahead of" if ahead_ms > 0 else "behind"
             yield (
-                f"the clock of {member.name} is {far} {where} those of most voters",
+                f"the clock of {member.name} is {far} {where} the clocks of most voters",
                 f"on {member.name}: {SET_RIGHT}",
             )
     in_sync = [
@@ -36,7 +36,9 @@ def clock_troubles(members: Sequence[Member]) -> Iterator[tuple[str, str]]:
     if in_sync and max(in_sync)[0] - min(in_sync)[0] > CLOCKS_DIFFER_MS:
         (least, behind), (most, ahead) = min(in_sync), max(in_sync)
         yield (
-            f"the clock of {ahead} is {roughly((most - least) / 1000)} ahead of that of {behind}, "
-            "and no majority says which is right",
-            f"compare both with a watch; on the one that is wrong: {SET_RIGHT}",
+            (
+                f"the clock of {ahead} is {roughly((most - least) / 1000)} ahead of the clock "
+                f"of {behind}, and no majority of voters agrees with either"
+            ),
+            f"compare both with a reliable clock, then run on the wrong node: {SET_RIGHT}",
         )

@@ -19,11 +19,11 @@ from blixard.model.operation import (
 from blixard.model.sizes import format_bytes
 
 _WAYS = {
-    PlannedWay.LIVE: "while it runs",
-    PlannedWay.OFFLINE: "as it is, off",
-    PlannedWay.RESTART: "shut down for that",
-    PlannedWay.SHUT_DOWN: "is shut down",
-    PlannedWay.START: "is started",
+    PlannedWay.LIVE: "live",
+    PlannedWay.OFFLINE: "offline",
+    PlannedWay.RESTART: "offline, with restart",
+    PlannedWay.SHUT_DOWN: "shut down",
+    PlannedWay.START: "start",
     PlannedWay.LEAVE: "stays",
 }
 _MOVES = frozenset({PlannedWay.LIVE, PlannedWay.OFFLINE, PlannedWay.RESTART})
@@ -33,10 +33,10 @@ _OVER = frozenset({StepState.DONE, StepState.FAILED})
 def title(operation: Operation) -> str:
     """Return a short description of an operation."""
     return {
-        OperationKind.MIGRATE_VM: f"move of {operation.name}",
+        OperationKind.MIGRATE_VM: f"migration of {operation.name}",
         OperationKind.DRAIN_NODE: f"drain of {operation.source}",
         OperationKind.RETURN_VMS: f"return of VMs to {operation.target}",
-        OperationKind.BALANCE_CLUSTER: "balancing",
+        OperationKind.BALANCE_CLUSTER: "rebalance",
     }[operation.kind]
 
 
@@ -75,7 +75,7 @@ def plan_text(operation: Operation) -> str:
     time = f", about {roughly(operation.seconds_left)}" if operation.seconds_left else ""
     stay = f"; {_vms(ways[False])} would not" if ways[False] else ""
     return (
-        f"{title(operation)}: {_vms(ways[True])} would move{size}{time}{stay}\n"
+        f"{title(operation)}: {_vms(ways[True])} would migrate{size}{time}{stay}\n"
         f"{steps_table(operation)}"
     )
 
@@ -116,14 +116,14 @@ class Told:
 def _line(operation: Operation, step: OperationStep) -> str:
     why = f": {step.reason}" if step.reason else ""
     if step.state is StepState.FAILED:
-        return f"{step.name} stays where it is{why}"
+        return f"{step.name} was not migrated{why}"
     if step.way in _MOVES and step.target:
         return f"{step.name} is on {step.target}"
     if step.way is PlannedWay.SHUT_DOWN:
-        return f"{step.name} is off until {operation.source} takes VMs again{why}"
+        return f"{step.name} is shut down until {operation.source} is uncordoned{why}"
     if step.way is PlannedWay.LEAVE:
         return f"{step.name} stays{why}"
-    return f"{step.name} is done with{why}"
+    return f"{step.name} is done{why}"
 
 
 def outcome(operation: Operation) -> str:
@@ -142,12 +142,13 @@ def outcome(operation: Operation) -> str:
 
 def goes_on(operation: Operation) -> str:
     """Format the message that an operation is still running, with how to follow or cancel it."""
-    ends = "ends it"
+    ends = "cancels it"
     if operation.kind is OperationKind.DRAIN_NODE:
-        ends += f", and has {operation.source} take VMs again"
+        ends += f" and lets {operation.source} accept VMs again"
     return (
-        f"{title(operation)} goes on: blixard operation follow {operation.id} shows how far it is, "
-        f"blixard operation cancel {operation.id} {ends}"
+        f"{title(operation)} is still in progress: blixard operation follow "
+        f"{operation.id} shows its progress, blixard operation cancel {operation.id} "
+        f"{ends}"
     )
 
 

@@ -38,7 +38,7 @@ class Watch:
                         self._hear(step)
         except TimeoutError as error:
             raise BlixardError(
-                Code.DEADLINE_EXCEEDED, f"after {self._patience} s {goes_on(operation)}"
+                Code.DEADLINE_EXCEEDED, f"timed out after {self._patience} s; {goes_on(operation)}"
             ) from error
         operation = self.seen[operation.id]
         if operation.state is not OperationState.COMPLETED:

@@ -49,16 +49,20 @@ def _nobody(members: Sequence[Member], voters: Sequence[Member], needed: int) ->
     silent = [member for member in members if member.state is MemberState.UNREACHABLE]
     if len(members) > 1 and len(silent) == len(members) - 1:
         return (
-            "none that this member reaches: it is cut off, or all others are down. They may go on "
-            "without it: ask one of them"
+            "unknown: this node is partitioned, or all other nodes are down. They may "
+            "still have quorum, so run this command on another node"
         )
-    return f"nobody: nothing is decided until {needed} of {len(voters)} voters reach each other"
+    return f"none: no quorum until {needed} of {len(voters)} voters can reach each other"
 
 
 def _spare(voters: Sequence[Member], needed: int) -> str:
     answering = sum(member.state is not MemberState.UNREACHABLE for member in voters)
     spare = answering - needed
-    return f"the cluster bears the loss of {spare} more" if spare > 0 else "none may fail now"
+    return (
+        f"quorum survives the loss of {spare} more"
+        if spare > 0
+        else "one more failure loses quorum"
+    )
 
 
 def _role(member: Member) -> str:

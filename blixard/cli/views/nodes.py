@@ -62,9 +62,9 @@ def state(node: Node) -> str:
 def state_line(node: Node) -> str:
     """Format the result of a cordon or uncordon."""
     if node.state is NodeState.ACTIVE:
-        return f"{node.name} takes VMs"
-    empty = "; no guest is on there" if node.state is NodeState.DRAINED else ""
-    return f"{node.name} takes no new VMs, and starts none{empty}"
+        return f"{node.name} is uncordoned and accepts VMs"
+    empty = "; no guest is running on it" if node.state is NodeState.DRAINED else ""
+    return f"{node.name} is cordoned: it accepts no new VMs and starts none{empty}"
 
 
 def memory(node: Node) -> str:

@@ -13,9 +13,9 @@ from blixard.model.operation import ENDED, MigrationWay, Operation, OperationKin
 from blixard.model.sizes import format_bytes
 
 _WAYS = {
-    MigrationWay.LIVE: "while it runs",
-    MigrationWay.OFFLINE: "as it is, off",
-    MigrationWay.RESTART: "shut down for that, and started there",
+    MigrationWay.LIVE: "live",
+    MigrationWay.OFFLINE: "offline",
+    MigrationWay.RESTART: "offline, with restart",
 }
 
 
@@ -68,8 +68,8 @@ def operation_details(operation: Operation) -> str:
             ("copied", amount(operation)),
             ("rate", rate(operation)),
             ("time left", roughly(operation.seconds_left) if operation.seconds_left else ""),
-            ("guest stood still" if over else "guest will stand still", downtime),
-            ("asked for by", operation.principal),
+            ("downtime" if over else "expected downtime", downtime),
+            ("requested by", operation.principal),
             ("begun", moment(operation.created_at_ms)),
             ("ended" if over else "in this state since", moment(operation.since_ms)),
         )
@@ -138,7 +138,7 @@ def plan_lines(operation: Operation) -> list[str]:
     size = f": {format_bytes(total)}" if total else ""
     time = f", about {roughly(seconds)}" if seconds else ""
     head = (
-        f"{operation.name} would move from {operation.source} to {operation.target}, "
+        f"{operation.name} would migrate from {operation.source} to {operation.target}, "
         f"{_WAYS[operation.way]}{size}{time}"
     )
     return [head, *(f"  {note}" for note in operation.notes)]
@@ -147,7 +147,7 @@ def plan_lines(operation: Operation) -> list[str]:
 def begun_line(operation: Operation) -> str:
     """Format the message that a migration has started, with the command to follow it."""
     return (
-        f"{operation.name} is on its way from {operation.source} to {operation.target}: "
+        f"{operation.name} is migrating from {operation.source} to {operation.target}: "
         f"blixard operation follow {operation.id}"
     )
 
@@ -157,9 +157,9 @@ def goes_on(operation: Operation) -> str:
     if is_plan(operation):
         return plan_views.goes_on(operation)
     return (
-        f"{operation.name} is still on its way to {operation.target}: "
-        f"blixard operation follow {operation.id} shows "
-        f"how far it is, blixard operation cancel {operation.id} keeps it on {operation.source}"
+        f"{operation.name} is still migrating to {operation.target}: blixard operation "
+        f"follow {operation.id} shows the progress, blixard operation cancel "
+        f"{operation.id} keeps the VM on {operation.source}"
     )
 
 
@@ -171,13 +171,13 @@ def outcome(operation: Operation) -> str:
         ended = "failed" if operation.state is OperationState.FAILED else "was cancelled"
         why = f": {operation.message}" if operation.message else ""
         return (
-            f"{operation.name} stays on {operation.source}, "
-            f"its move to {operation.target} {ended}{why}"
+            f"{operation.name} stays on {operation.source}: the migration to "
+            f"{operation.target} {ended}{why}"
         )
     took = (operation.since_ms - operation.created_at_ms) / 1000
     downtime = operation.progress.downtime_ms / 1000 if operation.way is MigrationWay.LIVE else 0
-    paused = f"; its guest stood still for {downtime:.2f} s" if downtime else ""
+    paused = f"; downtime {downtime:.2f} s" if downtime else ""
     return (
-        f"{operation.name} moved from {operation.source} to {operation.target} "
+        f"{operation.name} migrated from {operation.source} to {operation.target} "
         f"in {took:.1f} s{paused}"
     )

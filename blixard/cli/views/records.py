@@ -96,7 +96,7 @@ def _autostart(spec: VmSpec) -> str:
     """Format a VM's autostart settings. Return '' if they are the defaults."""
     order = f"order {spec.autostart_order}" if spec.autostart_order else ""
     delay = spec.autostart_delay_seconds
-    parts = (order, f"{delay} s before the next ones" if delay else "")
+    parts = (order, f"{delay} s delay before later VMs" if delay else "")
     details = ", ".join(part for part in parts if part)
     if spec.autostart is Autostart.PREVIOUS and not details:
         return ""
@@ -244,7 +244,7 @@ def cluster_details(
         ("old disks", _old_disks(status)),
         ("split brains", f"{status.split_brains}: VMs ran twice" if status.split_brains else ""),
         ("damaged backups", _damaged_backups(status)),
-        ("take no VMs", ", ".join(_away(status.nodes))),
+        ("not accepting VMs", ", ".join(_away(status.nodes))),
     ]
     for node in status.nodes:
         name = "hypervisor" if single else f"hypervisor of {node.name}"

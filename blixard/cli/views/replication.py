@@ -20,8 +20,8 @@ Copies = Annotated[
     typer.Option(
         "--copies",
         metavar="N",
-        help=f"How many other nodes keep a copy of its disks, from which it can be recovered: 0 to "
-        f"{COPIES_MAX}. 0 removes them. A new VM's default: 0.",
+        help="Number of other nodes that keep a replica of the VM's disks for failover: 0 "
+        f"to {COPIES_MAX}. 0 deletes the replicas. Default for a new VM: 0.",
     ),
 ]
 CopyEvery = Annotated[
@@ -30,8 +30,8 @@ CopyEvery = Annotated[
         "--copy-every",
         parser=seconds,
         metavar="TIME",
-        help="How often the copies get what has changed; a VM without any gets one. "
-        "A new VM's default: 1m.",
+        help="Replication interval. A failover loses the writes since the last replication. "
+        "Implies --copies 1 for a VM without replicas. Default for a new VM: 1m.",
     ),
 ]
 QuiesceReplicas = Annotated[
@@ -72,7 +72,7 @@ def details(vm: Vm) -> Iterator[tuple[str, str]]:
     """Yield the replication settings, the state of each replica, and any problem."""
     wanted, seen = vm.spec.protect, vm.status.protection
     if wanted.copies:
-        count = "1 copy" if wanted.copies == 1 else f"{wanted.copies} copies"
+        count = "1 replica" if wanted.copies == 1 else f"{wanted.copies} replicas"
         yield "protect", f"{count}, every {_age(wanted.every_seconds)}"
     replicas, backups, usual = vm.spec.quiesce_replicas, vm.spec.quiesce_backups, VmSpec()
     if wanted.copies or (replicas, backups) != (usual.quiesce_replicas, usual.quiesce_backups):
@@ -86,7 +86,7 @@ def _copy(replica: Standby) -> str:
     if replica.damaged:
         return f"{replica.node}: damaged"
     if not replica.taken_at_ms:
-        return f"{replica.node}: not whole yet"
+        return f"{replica.node}: not complete yet"
     age = (
         f"{_age(replica.age_seconds)} old" if replica.age_seconds or replica.late else "up to date"
     )

@@ -49,7 +49,7 @@ def givers(transfer: ImageTransfer) -> str:
         if source.bytes or source.problem
     ]
     if transfer.reused_bytes:
-        given.append(f"was there {format_bytes(transfer.reused_bytes)}")
+        given.append(f"reused {format_bytes(transfer.reused_bytes)}")
     return ", ".join(given)
 
 

@@ -26,31 +26,39 @@ Networks = Annotated[
     typer.Option(
         "--network",
         metavar="NETWORK",
-        help="The network of its cards; repeated, that of each card in turn. Default: user.",
+        help="Network for the VM's interfaces. Repeat it to give one network per interface. "
+        "Default: user.",
     ),
 ]
 DryRun = Annotated[
-    bool, typer.Option("--dry-run", help="Only show the VM as it would be, and what would differ.")
+    bool,
+    typer.Option(
+        "--dry-run",
+        help="Show the resulting VM and how it differs from the source. Create nothing.",
+    ),
 ]
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands to ``blixard vm``."""
-    command(app, "adopt")(adopt)
-    question = "Remove {domain} with its disk for good"
-    command(app, "discard", asks=question)(discard)
-
-
+@command("vm adopt", option_groups=vm_fields.OPTION_GROUPS)
 async def adopt(
     session: Session,
     domain: Annotated[
-        str, typer.Argument(metavar="[DOMAIN]", help="A libvirt domain of the node, which is off.")
+        str,
+        typer.Argument(
+            metavar="[DOMAIN]", help="A libvirt domain on the node. It must be shut off."
+        ),
     ] = "",
     name: Annotated[
-        str, typer.Option("--name", metavar="NAME", help="Name of the VM; not the domain's.")
+        str,
+        typer.Option(
+            "--name",
+            metavar="NAME",
+            help="Name of the new VM. It must differ from the domain's name.",
+        ),
     ] = "",
     list_: Annotated[
-        bool, typer.Option("--list", help="List the domains, and why one cannot be adopted.")
+        bool,
+        typer.Option("--list", help="List the unmanaged domains, and whether each can be adopted."),
     ] = False,
     vcpus: vm_fields.Vcpus = None,
     memory: vm_fields.Memory = None,
@@ -69,14 +77,20 @@ async def adopt(
     patience: Patience = None,
     tenant: Tenant = "",
 ) -> None:
-    """Make a VM from a libvirt domain that somebody else has defined, with copies of its disks.
+    """Create a VM from an unmanaged libvirt domain.
 
-    The domain and its disks stay as they are, and what differs in the VM is listed. Example:
-    blixard vm adopt legacy --name web1
+    The domain's disks are copied, and the domain itself is not changed. The command lists the
+    settings that differ in the new VM. See docs/guides/importing.md.
+
+    Examples:
+        blixard vm adopt --list
+        blixard vm adopt legacy --name web1
     """
     if list_:
         if domain or name:
-            raise typer.BadParameter("not together with a DOMAIN", param_hint="--list")
+            raise typer.BadParameter(
+                "cannot be combined with DOMAIN or --name", param_hint="--list"
+            )
         found = await session.client.foreign_domains()
         session.show_list(found, [foreign.name for foreign in found], lambda: _table(found))
         return
@@ -115,7 +129,7 @@ async def adopt(
                 report(item.done_bytes, item.total_bytes)
                 vm = item.vm or vm
     if vm is None:
-        raise BlixardError(Code.INTERNAL, "the daemon ended without saying what became of it")
+        raise BlixardError(Code.INTERNAL, "the daemon ended the adoption without returning a VM")
     if dry_run:
         show_foreseen(session, vm)
         return
@@ -128,19 +142,26 @@ def show_foreseen(session: Session, vm: Vm) -> None:
     session.show(vm, lambda: f"{vm.spec.name} would be created:\n{vm_details(vm, made=False)}")
 
 
+@command("vm discard", asks="Permanently delete {domain} and its disk")
 async def discard(
     session: Session,
     domain: Annotated[
-        str, typer.Argument(metavar="DOMAIN", help="As blixard vm adopt --list names it.")
+        str,
+        typer.Argument(
+            metavar="DOMAIN", help="Name of the domain, from 'blixard vm adopt --list'."
+        ),
     ],
 ) -> None:
-    """Remove what is left on the node of a VM or a volume that the cluster no longer has.
+    """Delete the leftovers of a VM that the cluster no longer has.
 
-    That is there after a host was removed with its data and joined again. What others have
-    defined is refused.
+    Leftover domains and volumes remain on a host that was removed with --data-lost and has joined
+    again. Their disks are deleted permanently. Domains that Blixard did not create are refused.
+
+    Examples:
+        blixard vm discard web1
     """
     await session.client.discard_foreign_domain(domain)
-    session.say(f"{domain} is removed")
+    session.say(f"{domain} is deleted")
 
 
 def _table(domains: tuple[ForeignDomain, ...]) -> str:

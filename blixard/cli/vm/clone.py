@@ -15,7 +15,7 @@ from blixard.cli.base.values import mapping, seconds
 from blixard.cli.base.wait import Wait
 from blixard.cli.views import hardware
 from blixard.cli.views.records import vm_line
-from blixard.cli.vm.commands import Name
+from blixard.cli.vm.query import Name
 from blixard.model.validate import vm_name
 from blixard.model.vm import Power, WaitCondition
 
@@ -23,9 +23,9 @@ COPY_SECONDS = 3600
 """Default timeout for a clone. Copying a disk takes much longer than starting a VM."""
 
 Source = Annotated[
-    str, typer.Argument(metavar="NAME", help="The VM to copy.", autocompletion=vm_names)
+    str, typer.Argument(metavar="NAME", help="Name of the source VM.", autocompletion=vm_names)
 ]
-NewName = Annotated[str, typer.Argument(metavar="NEW", help="The new name.")]
+NewName = Annotated[str, typer.Argument(metavar="NEW", help="The new VM name.")]
 
 CopyPatience = Annotated[
     int | None,
@@ -33,26 +33,25 @@ CopyPatience = Annotated[
         "--timeout",
         parser=seconds,
         metavar="TIME",
-        help="How long to wait: 90s, 5m, 1h. Default: 1h.",
+        help="Maximum time to wait, such as 90s, 5m or 1h. Default: 1h.",
     ),
 ]
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands to ``blixard vm``."""
-    command(app, "clone")(clone)
-    command(app, "rename")(rename)
-
-
+@command("vm clone", option_groups=vm_fields.OPTION_GROUPS)
 async def clone(
     session: Session,
     name: Source,
     new: NewName,
     snapshot: Annotated[
-        str, typer.Option(metavar="NAME", help="Copy the disks as this snapshot holds them.")
+        str,
+        typer.Option(
+            metavar="NAME",
+            help="Clone the disks from this snapshot instead of their current state.",
+        ),
     ] = "",
     no_volumes: Annotated[
-        bool, typer.Option("--no-volumes", help="Copy the root disk alone.")
+        bool, typer.Option("--no-volumes", help="Clone only the root disk.")
     ] = False,
     vcpus: vm_fields.Vcpus = None,
     memory: vm_fields.Memory = None,
@@ -67,11 +66,15 @@ async def clone(
     wait: Wait = True,
     patience: CopyPatience = None,
 ) -> None:
-    """Make a VM like another, with copies of its disks and an identity of its own.
+    """Create a copy of a VM with a new identity.
 
-    A guest that runs goes on, and its disks are copied as they were at one moment.
-    What is not given is as the other VM has it, but for the host name, which is the new name,
-    and the addresses of its network cards. Example: blixard vm clone web1 web2 --memory 4GiB
+    A running guest keeps running, and its disks are copied at a single point in time. The clone
+    gets its own host name and network addresses. Other settings are those of the source VM, unless
+    you override them.
+
+    Examples:
+        blixard vm clone web1 web2 --memory 4GiB --start
+        blixard vm clone web1 web3 --snapshot before-upgrade --no-volumes
     """
     session.vm, session.new = name, new
     spec, mask = vm_fields.given_spec(
@@ -101,12 +104,16 @@ async def clone(
     session.result(vm, vm_line(vm))
 
 
+@command("vm rename")
 async def rename(session: Session, name: Name, new: NewName) -> None:
-    """Give a VM another name. Its guest runs on, and keeps its host name.
+    """Rename a VM.
 
-    Example: blixard vm rename web1 shop
+    The guest keeps running and keeps its host name.
+
+    Examples:
+        blixard vm rename web1 shop
     """
     session.vm, session.new = name, new
     vm_name(new, "new_name")
     vm = await session.client.rename_vm(name, new)
-    session.result(vm, f"{name} is {new} now")
+    session.result(vm, f"{name} is renamed to {new}")

@@ -31,13 +31,15 @@ def _password(given: str) -> str:
     if not sys.stdin.isatty():
         return text_file(given).rstrip("\r\n")
     try:
-        first, second = getpass.getpass("Password: "), getpass.getpass("Once more: ")
+        first, second = getpass.getpass("Password: "), getpass.getpass("Repeat password: ")
     except EOFError:
         raise typer.Abort from None
     except UnicodeDecodeError:
-        raise typer.BadParameter("it has bytes that are no text in this terminal") from None
+        raise typer.BadParameter(
+            "the password is not valid text in this terminal's encoding"
+        ) from None
     if first != second:
-        raise typer.BadParameter("the two differ")
+        raise typer.BadParameter("the passwords do not match")
     return first
 
 
@@ -47,8 +49,7 @@ SshKeys = Annotated[
         "--ssh-key",
         parser=_keys,
         metavar="FILE|KEY",
-        help="Public keys that may log in as the image's default user. Repeatable. Example: "
-        "--ssh-key ~/.ssh/id_ed25519.pub.",
+        help="SSH public key, or a file of keys, for the image's default user. Repeatable.",
     ),
 ]
 Password = Annotated[
@@ -57,8 +58,9 @@ Password = Annotated[
         "--password",
         parser=_password,
         metavar="-|PASSWORD",
-        help="That user's password at the console; only its hash is sent. - asks for it, or reads "
-        "standard input, where ps and the shell's history do not show it.",
+        help="Console password of the default user. Only its hash is sent. Use - to be "
+        "prompted or to read standard input, which keeps the password out of ps and "
+        "the shell history.",
     ),
 ]
 Packages = Annotated[

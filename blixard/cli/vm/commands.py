@@ -1,4 +1,4 @@
-"""``blixard vm``: creates, lists, shows, updates and waits for VMs."""
+"""``blixard vm``: creates, updates and waits for VMs."""
 
 from __future__ import annotations
 
@@ -8,39 +8,33 @@ import typer
 from msgspec.structs import replace
 
 from blixard.cli.base import vm_fields
-from blixard.cli.base.completion import node_names, vm_names
-from blixard.cli.base.options import OfTenant, Tenant, command
+from blixard.cli.base.completion import node_names
+from blixard.cli.base.options import Tenant, command
 from blixard.cli.base.progress import waiting
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import disks, mapping
 from blixard.cli.base.wait import Patience, Wait, limit, settled, telling
-from blixard.cli.guest import exec_cp
 from blixard.cli.guest.console import Follow, Tail, write_log
 from blixard.cli.views import hardware
 from blixard.cli.views import replication as protection
-from blixard.cli.views.records import vm_details, vm_line, vm_table
+from blixard.cli.views.records import vm_line
 from blixard.cli.vm import cloud_init
-from blixard.cli.vm import power as vm_power
 from blixard.cli.vm.dry_run import foresee
 from blixard.cli.vm.network import Nics
+from blixard.cli.vm.query import Name
 from blixard.model.placement import PlacementSpec
 from blixard.model.platform import PlatformWish
 from blixard.model.vm import DesiredState, NicSpec, Power, WaitCondition
 
-app = typer.Typer(help="Create, start, stop and look at VMs.")
-
 FIRST_BOOT = (
-    "cloud-init reads user-data at a first boot alone: run 'cloud-init clean' in a guest that has "
-    "booted, and restart it"
+    "cloud-init reads user-data only at the first boot. If the guest has already "
+    "booted, run 'cloud-init clean' in the guest and restart it"
 )
 
 NewName = Annotated[str, typer.Argument(metavar="NAME", help="Name of the VM.")]
-Name = Annotated[
-    str, typer.Argument(metavar="NAME", help="Name of the VM.", autocompletion=vm_names)
-]
 
 
-@command(app, "create")
+@command("vm create", option_groups=vm_fields.OPTION_GROUPS)
 async def create(
     session: Session,
     name: NewName,
@@ -91,17 +85,29 @@ async def create(
         str,
         typer.Option(
             metavar="NODE",
-            help="Where it has to be, and returns to when it was moved away; its image is fetched "
-            "there. Default: where it fits.",
+            help="Create the VM on this node, and make it the VM's home node for 'blixard node "
+            "return'. Default: the scheduler chooses.",
             autocompletion=node_names,
         ),
     ] = "",
     dry_run: Annotated[
         bool,
-        typer.Option("--dry-run", help="Only say which node it would get, and why no other one."),
+        typer.Option(
+            "--dry-run",
+            help="Show which node would be chosen, and why not the others. Create nothing.",
+        ),
     ] = False,
 ) -> None:
-    """Create a VM, and start it unless told otherwise."""
+    """Create a VM from an image and start it.
+
+    The scheduler chooses a node, which fetches the image if necessary. Use --no-start to leave the
+    VM stopped.
+
+    Examples:
+        blixard vm create web1 --image debian:12 --ssh-key ~/.ssh/id_ed25519.pub
+        blixard vm create db1 --image debian:12 --vcpus 4 --memory 8GiB --copies 1
+        blixard vm create web2 --image debian:12 --nic network=nat,forward=2222:22
+    """
     session.vm, session.image = name, image
     spec, mask = vm_fields.given_spec(
         name=name,
@@ -153,33 +159,7 @@ async def create(
     session.result(vm, vm_line(vm))
 
 
-@command(app, "list")
-async def list_(
-    session: Session,
-    node: Annotated[str, typer.Option(metavar="NODE", help="Only VMs of this node.")] = "",
-    label: Annotated[
-        list[str] | None, typer.Option(metavar="KEY=VALUE", help="Only VMs with this label.")
-    ] = None,
-    tenant: OfTenant = "",
-) -> None:
-    """List VMs."""
-    vms = await session.client.list_vms(node=node, labels=mapping(label, "--label"), tenant=tenant)
-    session.show_list(vms, [vm.spec.name for vm in vms], lambda: vm_table(vms))
-
-
-@command(app, "show")
-async def show(session: Session, name: Name) -> None:
-    """Show everything about a VM."""
-    session.vm = name
-    vm = await session.client.vm(name)
-    session.show(vm, lambda: vm_details(vm))
-
-
-# Registered here to set their position in the help.
-vm_power.add_to(app)
-
-
-@command(app, "update")
+@command("vm update", option_groups=vm_fields.OPTION_GROUPS)
 async def update(
     session: Session,
     name: Name,
@@ -190,7 +170,9 @@ async def update(
     label: vm_fields.Labels = None,
     no_labels: Annotated[bool, typer.Option("--no-labels", help="Remove all labels.")] = False,
     nic: Nics = None,
-    no_nics: Annotated[bool, typer.Option("--no-nics", help="Remove all interfaces.")] = False,
+    no_nics: Annotated[
+        bool, typer.Option("--no-nics", help="Remove all network interfaces.")
+    ] = False,
     firmware: vm_fields.BootFirmware = None,
     graphics: vm_fields.Screen = None,
     os: hardware.Os = None,
@@ -205,7 +187,7 @@ async def update(
     max_memory: vm_fields.MaxMemory = None,
     volume: vm_fields.Volumes = None,
     no_volumes: Annotated[
-        bool, typer.Option("--no-volumes", help="Detach all volumes, which are kept.")
+        bool, typer.Option("--no-volumes", help="Detach all volumes. The volumes are not deleted.")
     ] = False,
     cdrom: vm_fields.Cdrom = None,
     autostart: vm_fields.Starts = None,
@@ -221,13 +203,14 @@ async def update(
     quiesce_replicas: protection.QuiesceReplicas = None,
     quiesce_backups: protection.QuiesceBackups = None,
     anywhere: Annotated[
-        bool, typer.Option("--anywhere", help="Remove all rules and wishes for its place.")
+        bool, typer.Option("--anywhere", help="Remove all placement rules and preferences.")
     ] = False,
     home: Annotated[
         str,
         typer.Option(
             metavar="NODE",
-            help="The node that it returns to when it was moved away; '*': none.",
+            help="Set the home node, to which 'blixard node return' migrates the VM. '*' "
+            "removes the home node.",
             autocompletion=node_names,
         ),
     ] = "",
@@ -235,25 +218,37 @@ async def update(
     platform: Annotated[
         PlatformWish | None,
         typer.Option(
-            help="From its next start on: 'current', the machine and CPU that new VMs get (see "
-            "blixard cluster platform), or 'host', the CPU of its host, with which a guest moves "
-            "live between equal hosts alone.",
+            help="Change the CPU model and machine type at the next start. 'current' selects "
+            "the cluster's CPU baseline (see 'blixard cluster platform'). 'host' passes "
+            "the host's CPU through, which limits live migration to identical hosts.",
         ),
     ] = None,
     tenant: Annotated[
         str,
-        typer.Option(metavar="TENANT", help="Move it to this tenant, with its volumes."),
+        typer.Option(metavar="TENANT", help="Transfer the VM and its volumes to this tenant."),
     ] = "",
 ) -> None:
-    """Change a VM. What the guest must start again for is said."""
+    """Change a VM's settings.
+
+    Settings that you do not give are unchanged. --label, --nic and --volume each replace the
+    complete list, so a volume that you omit is detached. The command reports whether the VM must be
+    restarted to apply the change.
+
+    Examples:
+        blixard vm update web1 --vcpus 4 --memory 8GiB
+        blixard vm update web1 --volume data --volume log,size=1GiB
+        blixard vm update db1 --copies 1 --copy-every 5m
+    """
     session.vm = name
     if no_labels and label:
-        raise typer.BadParameter("not together with --label", param_hint="--no-labels")
+        raise typer.BadParameter("cannot be combined with --label", param_hint="--no-labels")
     if no_volumes and volume:
-        raise typer.BadParameter("not together with --volume", param_hint="--no-volumes")
+        raise typer.BadParameter("cannot be combined with --volume", param_hint="--no-volumes")
     place_options = (apart, together, prefer_apart, prefer_together, node_label)
     if anywhere and any(place_options):
-        raise typer.BadParameter("not together with rules for its place", param_hint="--anywhere")
+        raise typer.BadParameter(
+            "cannot be combined with placement options", param_hint="--anywhere"
+        )
     labels = mapping(label, "--label") if label or no_labels else None
     spec, mask = vm_fields.given_spec(
         name=name,
@@ -287,7 +282,9 @@ async def update(
         quiesce_backups=quiesce_backups,
     )
     if not mask and not tenant and platform is None and not home:
-        raise typer.BadParameter("say what to change", param_hint="--vcpus, --memory, --label ...")
+        raise typer.BadParameter(
+            "give at least one setting to change", param_hint="--vcpus, --memory, --label ..."
+        )
     before = await session.client.vm(name)
     if place := vm_fields.placement(*place_options, had=before.spec.placement):
         spec = replace(spec, placement=place)
@@ -300,34 +297,42 @@ async def update(
     changed = other_data or any(
         getattr(vm, part) != getattr(before, part) for part in ("spec", "platform", "home")
     )
-    done = "changed" if changed else "as it was"
+    done = "changed" if changed else "unchanged"
     if vm.tenant != before.tenant:
-        done = ("changed, and " if changed else "") + f"moved to tenant {vm.tenant}"
+        done = ("changed, and " if changed else "") + f"transferred to tenant {vm.tenant}"
     later = "; restart it to apply the change" if vm.status.reboot_required else ""
     lines = [FIRST_BOOT] if other_data else []
     session.result(vm, f"{name} is {done}{later}", *lines)
 
 
-@command(app, "wait")
+@command("vm wait")
 async def wait_(
     session: Session,
     name: Name,
     goals: Annotated[
         list[WaitCondition] | None,
-        typer.Option("--for", help="What to wait for; repeatable. Default: running."),
+        typer.Option("--for", help="Condition to wait for. Repeatable. Default: running."),
     ] = None,
     console_text: Annotated[
-        str, typer.Option(metavar="TEXT", help="Wait for this text in the serial log.")
+        str, typer.Option(metavar="TEXT", help="Wait until this text appears in the serial log.")
     ] = "",
     patience: Patience = None,
 ) -> None:
-    """Wait until a VM runs, pauses or stops, has an address or an agent, says a text or is gone."""
+    """Wait until a VM meets a condition.
+
+    A condition is a power state, an IP address, a connected guest agent, a text in the serial log,
+    or the VM's deletion.
+
+    Examples:
+        blixard vm wait web1 --for agent --timeout 10m
+        blixard vm wait web1 --console-text login:
+    """
     session.vm = name
     conditions = list(goals or [])
     if console_text and WaitCondition.CONSOLE not in conditions:
         conditions.append(WaitCondition.CONSOLE)
     if WaitCondition.CONSOLE in conditions and not console_text:
-        raise typer.BadParameter("what text to wait for?", param_hint="--console-text")
+        raise typer.BadParameter("required with --for console", param_hint="--console-text")
     with waiting(f"waiting for {name}", quiet=session.settings.quiet):
         reply = await session.client.wait_vm(
             name,
@@ -339,17 +344,20 @@ async def wait_(
     session.result(reply, f"{line}: {reply.console_line}" if reply.console_line else line)
 
 
-@command(app, "console")
+@command("vm console")
 async def console(session: Session, name: Name, follow: Follow = False, tail: Tail = None) -> None:
-    """Write a VM's serial log to standard output."""
+    """Print a VM's serial log.
+
+    This command is read-only. To type on the serial console, use 'blixard console'.
+
+    Examples:
+        blixard vm console web1 --follow
+    """
     await write_log(session, name, follow=follow, tail=tail)
-
-
-exec_cp.add_to(app)
 
 
 def _nics(given: list[NicSpec] | None, none: bool = False) -> tuple[NicSpec, ...] | None:
     """Return the requested interfaces, or None if the options do not mention them."""
     if none and given:
-        raise typer.BadParameter("not together with --nic", param_hint="--no-nics")
+        raise typer.BadParameter("cannot be combined with --nic", param_hint="--no-nics")
     return tuple(given) if given else () if none else None

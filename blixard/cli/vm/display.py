@@ -14,7 +14,7 @@ import typer
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.guest.vnc_proxy import Listener, local_address
-from blixard.cli.vm.commands import Name
+from blixard.cli.vm.query import Name
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Graphics
 
@@ -26,28 +26,31 @@ Listen = Annotated[
     typer.Option(
         "--listen",
         metavar="ADDRESS",
-        help="Where the viewer connects: unix:PATH, a socket for you alone, or 127.0.0.1:PORT, "
-        "which every user of this machine can reach. Default: a socket in a new directory. "
-        "Example: --listen 127.0.0.1:5901.",
+        help="Address for the VNC viewer: unix:PATH, which only you can open, or "
+        "127.0.0.1:PORT, which every user of this machine can open. Default: a Unix "
+        "socket in a new private directory.",
     ),
 ]
 
 
-def add_to(app: typer.Typer) -> None:
-    """Register the command in the group ``vm``."""
-    command(app, "display")(display)
-
-
+@command("vm display")
 async def display(session: Session, name: Name, listen: Listen = "") -> None:
-    """Show a VM's screen to a VNC viewer on this machine, until Ctrl-C.
+    """Connect a local VNC viewer to a VM's display.
 
-    The VM needs graphics=vnc: blixard vm update web1 --graphics vnc, then restart it.
+    The command prints the address for the viewer, and serves it until Ctrl-C. The VM needs a
+    display: run 'blixard vm update NAME --graphics vnc' and restart the VM.
+
+    Examples:
+        blixard vm display desk1
+        blixard vm display desk1 --listen 127.0.0.1:5901
     """
     session.vm = name
     address = local_address(listen, name)
     vm = await session.client.vm(name)
     if vm.spec.graphics is Graphics.NONE:
-        raise BlixardError(Code.FAILED_PRECONDITION, f"{name} has no screen", field="graphics")
+        raise BlixardError(
+            Code.FAILED_PRECONDITION, f"{name} has no graphical display", field="graphics"
+        )
     with ExitStack() as stack:
         try:
             listener = stack.enter_context(address.listener())
@@ -56,7 +59,7 @@ async def display(session: Session, name: Name, listen: Listen = "") -> None:
                 Code.INVALID_ARGUMENT, f"cannot listen: {error.strerror}", field="listen"
             ) from error
         await _serve(session, name, listener, stack.enter_context(_told_to_end()))
-    session.note(f"The display of {name} is no longer served.")
+    session.note(f"Stopped serving the display of {name}.")
 
 
 @contextmanager
@@ -92,7 +95,7 @@ async def _serve(session: Session, name: str, listener: Listener, stopped: async
         where = {"name": name, "listen": listener.address}
         session.result(where, f"The display of {name}: vncviewer {listener.viewer}")
         sys.stdout.flush()  # a script may be waiting for this line while the command keeps running
-        session.note("Ctrl-C ends it.")
+        session.note("Press Ctrl-C to stop.")
         await stopped.wait()
         server.close()
         for viewer in viewers:
@@ -134,7 +137,7 @@ async def _show(
         async for data in shown:
             writer.write(data)
             await writer.drain()
-    session.note(f"The display of {name} hung up.")
+    session.note(f"The display of {name} closed the connection.")
 
 
 async def _said(reader: asyncio.StreamReader, gone: asyncio.Event) -> AsyncGenerator[bytes, None]:

@@ -26,7 +26,7 @@ async def foresee(
         spec, state=state, update_mask=mask, dry_run=True, tenant=tenant, on_node=on_node
     )
     if reply.vm is not None:
-        raise BlixardError(Code.ALREADY_EXISTS, f"VM {spec.name} exists already", field="spec.name")
+        raise BlixardError(Code.ALREADY_EXISTS, f"VM {spec.name} already exists", field="spec.name")
     session.show(reply, lambda: f"{_line(spec.name, reply.nodes)}\n{_table(reply.nodes)}")
 
 

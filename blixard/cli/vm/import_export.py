@@ -19,42 +19,48 @@ from blixard.model.sizes import format_bytes
 from blixard.model.vm import Power, WaitCondition
 
 
-def add_to(app: typer.Typer) -> None:
-    """Add the commands to ``blixard vm``."""
-    command(app, "export")(export)
-    command(app, "import")(import_)
-
-
+@command("vm export")
 async def export(
     session: Session,
     name: Source,
     file: Annotated[Path, typer.Argument(metavar="FILE", help="The tar archive to write.")],
-    force: Annotated[bool, typer.Option("--force", help="Replace FILE where it exists.")] = False,
+    force: Annotated[bool, typer.Option("--force", help="Overwrite FILE if it exists.")] = False,
 ) -> None:
-    """Write a VM that is off, with its whole disk, to a tar archive here.
+    """Export a stopped VM to a local tar archive.
 
-    Its user-data is left out. Example: blixard vm export web1 web1.tar
+    The archive contains the VM's settings and its complete root disk, but not its user-data.
+
+    Examples:
+        blixard vm export web1 web1.tar
     """
     session.vm = name
     with transferring(name, quiet=session.settings.quiet) as report:
         size = await session.client.export_vm(name, file, overwrite=force, progress=report)
     session.result(
         {"name": name, "file": str(file), "size_bytes": size},
-        f"{name} is in {file} ({format_bytes(size)})",
+        f"{name} is exported to {file} ({format_bytes(size)})",
     )
 
 
+@command(
+    "vm import",
+    option_groups={"Source options": "--disks --file --root-disk", **vm_fields.OPTION_GROUPS},
+)
 async def import_(
     session: Session,
     file: Annotated[
         Path,
         typer.Argument(
             metavar="FILE",
-            help="An archive of vm export, an .ova or .ovf, Proxmox's ID.conf, or a domain's XML.",
+            help="An archive from 'blixard vm export', an .ova or .ovf file, a Proxmox ID.conf "
+            "file, or libvirt domain XML.",
         ),
     ],
     name: Annotated[
-        str, typer.Option("--name", metavar="NAME", help="Another name than the file says.")
+        str,
+        typer.Option(
+            "--name", metavar="NAME", help="Name of the new VM. Default: the name in FILE."
+        ),
     ] = "",
     vcpus: vm_fields.Vcpus = None,
     memory: vm_fields.Memory = None,
@@ -64,7 +70,9 @@ async def import_(
     disks: Annotated[
         list[Path] | None,
         typer.Option(
-            "--disks", metavar="DIR", help="Where the disks lie, if not beside FILE. Repeatable."
+            "--disks",
+            metavar="DIR",
+            help="Directory that contains the disks, if they are not next to FILE. Repeatable.",
         ),
     ] = None,
     part: Annotated[
@@ -72,7 +80,7 @@ async def import_(
         typer.Option(
             "--file",
             metavar="PART=PATH",
-            help="The file or block device of one part, as scsi0=/dev/pve/vm-100-disk-0. "
+            help="File or block device for one disk, such as scsi0=/dev/pve/vm-100-disk-0. "
             "Repeatable.",
         ),
     ] = None,
@@ -90,10 +98,15 @@ async def import_(
     patience: Patience = None,
     tenant: Tenant = "",
 ) -> None:
-    """Create a VM from an archive of vm export, or from a machine of Proxmox, VMware or libvirt.
+    """Import a VM from an archive, Proxmox, VMware or libvirt.
 
-    Its boot disk becomes an image, the others volumes. What is given replaces what the file says,
-    and what differs from the machine is listed. Example: blixard vm import shop.ova --network lan
+    The boot disk becomes an image, and the other disks become volumes. Options override the
+    settings in FILE. The command lists the settings that differ from the original VM. See
+    docs/guides/importing.md.
+
+    Examples:
+        blixard vm import web1.tar --name web3 --start
+        blixard vm import shop.ova --network lan --dry-run
     """
     # The name may come from the archive, so validate the other fields with a placeholder name.
     spec, _ = vm_fields.given_spec(

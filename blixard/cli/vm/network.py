@@ -19,8 +19,6 @@ from blixard.model.cluster import Node
 from blixard.model.forward import Forward
 from blixard.model.vm import NAT_NETWORK, USER_NETWORK, NicSpec
 
-app = typer.Typer(help="See the networks that VMs can be connected to.")
-
 _FORWARD = re.compile(r"(?:(.+):)?([0-9]{1,9}):([0-9]{1,9})(?:/tcp)?", re.IGNORECASE)
 _KINDS = {USER_NETWORK: "built in: out only", NAT_NETWORK: "built in: NAT of the node"}
 
@@ -46,7 +44,7 @@ def nic(text: str) -> NicSpec:
             continue
         if not equals or key not in NicSpec.__struct_fields__:
             raise typer.BadParameter(
-                f"{text!r}: write network=NAME,mac=MAC,address=ADDRESS, or some of them"
+                f"{text!r}: use one or more of network=NAME,mac=MAC,address=ADDRESS"
             )
         found = replace(found, **{key: spelling.mac(value) if key == "mac" else value})
     return found
@@ -57,8 +55,8 @@ def forward(text: str) -> Forward:
     match = _FORWARD.fullmatch(text.strip())
     if match is None:
         raise typer.BadParameter(
-            f"forward={text!r}: write [ADDRESS:]HOST_PORT:GUEST_PORT, as in 2222:22 or "
-            "0.0.0.0:8080:80, and forward= again for each further one; only TCP is forwarded"
+            f"forward={text!r}: use [ADDRESS:]HOST_PORT:GUEST_PORT, such as 2222:22 or "
+            "0.0.0.0:8080:80. Repeat forward= for each port. Only TCP is forwarded"
         )
     address = (match[1] or "").removeprefix("[").removesuffix("]")
     return Forward(host_address=address, host_port=int(match[2]), guest_port=int(match[3]))
@@ -70,15 +68,19 @@ Nics = Annotated[
         "--nic",
         parser=nic,
         metavar="network=NAME,mac=MAC,address=ADDRESS",
-        help=f"{field_help('nics')} Repeatable; all interfaces are given. Example: --nic "
-        "network=nat,forward=2222:22 --nic network=lan,mac=52:54:00:12:34:56.",
+        help=f"{field_help('nics')} Give one --nic for every interface of the VM. Example: "
+        "--nic network=nat,forward=2222:22 --nic network=lan,mac=52:54:00:12:34:56.",
     ),
 ]
 
 
-@command(app, "list")
+@command("network list", watchable=True)
 async def list_(session: Session) -> None:
-    """List networks and the nodes that have them."""
+    """List networks and the nodes that have them.
+
+    Examples:
+        blixard network list
+    """
     found = networks((await session.client.nodes()).nodes)
     session.show_list(found, [network.name for network in found], lambda: network_table(found))
 

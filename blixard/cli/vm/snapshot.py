@@ -15,11 +15,9 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.tables import table
 from blixard.cli.base.wait import Patience, Wait, limit
 from blixard.cli.views.records import moment, vm_line
-from blixard.cli.vm.commands import Name
+from blixard.cli.vm.query import Name
 from blixard.model.sizes import format_mib
 from blixard.model.vm import Power, VmSnapshot
-
-app = typer.Typer(help="Take, list and delete snapshots of VMs, and go back to them.")
 
 NewSnapshot = Annotated[str, typer.Argument(metavar="SNAPSHOT", help="Name of the snapshot.")]
 Snapshot = Annotated[
@@ -36,25 +34,22 @@ class PowerAfter(StrEnum):
     STOPPED = "stopped"
 
 
-def add_to(parent: typer.Typer) -> None:
-    """Add ``snapshot`` to the commands of ``blixard vm``."""
-    parent.add_typer(app, name="snapshot")
-
-
-@command(app, "create")
+@command("vm snapshot create")
 async def create(
     session: Session,
     name: Name,
     snapshot: NewSnapshot,
-    description: Annotated[str, typer.Option(metavar="TEXT", help="Text for people.")] = "",
+    description: Annotated[str, typer.Option(metavar="TEXT", help="Free-form description.")] = "",
     wait: Wait = True,
     patience: Patience = None,
 ) -> None:
-    """Take a snapshot of a VM: its disk and, where it is on, its memory.
+    """Take a snapshot of a VM's disks and memory.
 
-    A guest that is on stands still while its memory is written.
+    Memory is included only if the VM is running or paused. The guest is paused while its memory is
+    written.
 
-    Example: blixard vm snapshot create web1 before-upgrade
+    Examples:
+        blixard vm snapshot create web1 before-upgrade
     """
     session.vm = name
     with waiting(f"taking snapshot {snapshot} of {name}", quiet=session.settings.quiet):
@@ -67,11 +62,12 @@ async def create(
     session.result(new, f"snapshot {snapshot} of {name} is {new.state}{_content(new)}")
 
 
-@command(app, "list")
+@command("vm snapshot list", watchable=True)
 async def list_(session: Session, name: Name) -> None:
     """List a VM's snapshots, oldest first.
 
-    Example: blixard vm snapshot list web1
+    Examples:
+        blixard vm snapshot list web1
     """
     session.vm = name
     reply = await session.client.snapshots(name)
@@ -84,7 +80,7 @@ async def list_(session: Session, name: Name) -> None:
     )
 
 
-@command(app, "delete", asks="Delete snapshot {snapshot} of {name}")
+@command("vm snapshot delete", asks="Delete snapshot {snapshot} of {name}")
 async def delete(
     session: Session,
     name: Name,
@@ -92,9 +88,12 @@ async def delete(
     wait: Wait = True,
     patience: Patience = None,
 ) -> None:
-    """Delete a snapshot; the VM and its other snapshots stay as they are.
+    """Delete a snapshot.
 
-    Example: blixard vm snapshot delete web1 before-upgrade --yes
+    The VM and its other snapshots are not affected.
+
+    Examples:
+        blixard vm snapshot delete web1 before-upgrade --yes
     """
     session.vm = name
     with waiting(f"deleting snapshot {snapshot} of {name}", quiet=session.settings.quiet):
@@ -108,22 +107,28 @@ async def delete(
     session.result(vm, f"snapshot {snapshot} of {name} is {done}")
 
 
-@command(app, "revert", asks="Revert {name} to snapshot {snapshot}, and lose what it did since")
+@command(
+    "vm snapshot revert", asks="Revert {name} to snapshot {snapshot} and discard all later changes"
+)
 async def revert(
     session: Session,
     name: Name,
     snapshot: Snapshot,
     power: Annotated[
-        PowerAfter, typer.Option(help="What the VM does afterwards.")
+        PowerAfter,
+        typer.Option(
+            help="Power state after the revert. as-it-was is the state at the time of the snapshot."
+        ),
     ] = PowerAfter.AS_IT_WAS,
     wait: Wait = True,
     patience: Patience = None,
 ) -> None:
-    """Take a VM back to a snapshot. What it did since is lost.
+    """Revert a VM to a snapshot, discarding later changes.
 
-    Without memory in the snapshot, the VM boots with its present settings.
+    If the snapshot contains no memory, the VM uses its current settings at the next boot.
 
-    Example: blixard vm snapshot revert web1 before-upgrade --yes
+    Examples:
+        blixard vm snapshot revert web1 before-upgrade --yes
     """
     session.vm = name
     wanted = None if power is PowerAfter.AS_IT_WAS else Power(power.value)

@@ -17,28 +17,31 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.sizes import format_mib
 from blixard.model.volume import Volume, VolumeState
 
-app = typer.Typer(help="Create, grow and look at volumes: disks that outlive VMs.")
-
 NewName = Annotated[str, typer.Argument(metavar="NAME", help="Name of the volume.")]
 Name = Annotated[
     str, typer.Argument(metavar="NAME", help="Name of the volume.", autocompletion=volume_names)
 ]
 Size = Annotated[
     int,
-    typer.Option("--size", parser=size_mib, metavar="SIZE", help="Size, as 10GiB or 512MiB."),
+    typer.Option(
+        "--size",
+        parser=size_mib,
+        metavar="SIZE",
+        help="Size of the volume, such as 10GiB or 512MiB.",
+    ),
 ]
-Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the node has done it.")]
+Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the change is complete.")]
 Patience = Annotated[
     int | None,
     typer.Option(
-        "--timeout", parser=seconds, metavar="TIME", help="How long to wait. Default: 5m."
+        "--timeout", parser=seconds, metavar="TIME", help="Maximum time to wait. Default: 5m."
     ),
 ]
 
 _PATIENCE_SECONDS = 300
 
 
-@command(app, "create")
+@command("volume create")
 async def create(
     session: Session,
     name: NewName,
@@ -47,49 +50,73 @@ async def create(
     patience: Patience = None,
     tenant: Tenant = "",
 ) -> None:
-    """Create an empty volume: blixard volume create data --size 10GiB."""
+    """Create an empty volume.
+
+    Examples:
+        blixard volume create data --size 10GiB
+    """
     with waiting(f"creating {name}", quiet=session.settings.quiet):
         volume = await session.client.create_volume(name, size, tenant=tenant)
         volume = await _settled(session, volume, wait, patience)
     session.result(volume, _line(volume))
 
 
-@command(app, "list")
+@command("volume list", watchable=True)
 async def list_(
     session: Session,
-    node: Annotated[str, typer.Option(metavar="NODE", help="Only volumes of this node.")] = "",
-    vm: Annotated[str, typer.Option(metavar="VM", help="Only volumes of this VM.")] = "",
+    node: Annotated[str, typer.Option(metavar="NODE", help="Filter by node.")] = "",
+    vm: Annotated[
+        str, typer.Option(metavar="VM", help="Filter by the VM that the volume is attached to.")
+    ] = "",
     tenant: OfTenant = "",
 ) -> None:
-    """List volumes."""
+    """List volumes.
+
+    Examples:
+        blixard volume list --vm web1
+    """
     volumes = await session.client.volumes(node=node, vm=vm, tenant=tenant)
     names = [volume.name for volume in volumes]
     session.show_list(volumes, names, lambda: _table(volumes))
 
 
-@command(app, "show")
+@command("volume show")
 async def show(session: Session, name: Name) -> None:
-    """Show everything about a volume."""
+    """Show the details of a volume.
+
+    Examples:
+        blixard volume show data
+    """
     volume = await session.client.volume(name)
     session.show(volume, lambda: _details(volume))
 
 
-@command(app, "resize")
+@command("volume resize")
 async def resize(
     session: Session, name: Name, size: Size, wait: Wait = True, patience: Patience = None
 ) -> None:
-    """Grow a volume; a guest that runs with it sees that at once."""
+    """Grow a volume.
+
+    A running guest sees the new size immediately. A volume cannot shrink.
+
+    Examples:
+        blixard volume resize data --size 20GiB
+    """
     with waiting(f"growing {name}", quiet=session.settings.quiet):
         volume = await session.client.resize_volume(name, size)
         volume = await _settled(session, volume, wait, patience)
     session.result(volume, _line(volume))
 
 
-@command(app, "delete", asks="Delete volume {name} and its data")
+@command("volume delete", asks="Permanently delete volume {name} and its data")
 async def delete(
     session: Session, name: Name, wait: Wait = True, patience: Patience = None
 ) -> None:
-    """Delete a volume that no VM has, with its data."""
+    """Delete a detached volume and its data.
+
+    Examples:
+        blixard volume delete data --yes
+    """
     with waiting(f"deleting {name}", quiet=session.settings.quiet):
         reply = await session.client.delete_volume(name)
         if wait:

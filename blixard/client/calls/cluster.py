@@ -14,7 +14,6 @@ from blixard.model import requests as r
 from blixard.model.audit import AuditEvent
 from blixard.model.errors import BlixardError, Code
 from blixard.model.placement import PlacementRules
-from blixard.state.nodes.state_backup import data_of
 
 
 class ClusterCalls(Calls):
@@ -100,6 +99,9 @@ class ClusterCalls(Calls):
 
         :raises BlixardError: as for `blixard.client.download.FileTarget`.
         """
+        # No other call needs the state machine, which is slow to import.
+        from blixard.state.nodes.state_backup import data_of  # noqa: PLC0415
+
         target = await in_thread(lambda: FileTarget(path, overwrite=overwrite, mode=0o600))
         try:
             async with aclosing(self._items(r.BackupStateRequest(), r.BackupPart)) as parts:

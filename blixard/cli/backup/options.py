@@ -1,0 +1,44 @@
+"""Defines the options and arguments that the backup commands share."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from blixard.cli.base.completion import vm_names
+
+Store = Annotated[
+    str,
+    typer.Option(
+        "--store",
+        metavar="STORE",
+        help="Backup store, as named in the setting backup.stores. Optional if there is only one.",
+    ),
+]
+Node = Annotated[
+    str,
+    typer.Option(
+        "--node",
+        metavar="NODE",
+        help="Node that accesses the store. Default: the VM's node, or else the connected node.",
+    ),
+]
+AskedNode = Annotated[
+    str,
+    typer.Option(
+        "--node", metavar="NODE", help="Node that accesses the store. Default: the connected node."
+    ),
+]
+Name = Annotated[
+    str,
+    typer.Argument(
+        metavar="NAME", help="Name of the VM. It may have been deleted.", autocompletion=vm_names
+    ),
+]
+AnyName = Annotated[
+    str,
+    typer.Argument(
+        metavar="[NAME]", help="Name of a VM. Default: all VMs.", autocompletion=vm_names
+    ),
+]

@@ -1,0 +1,99 @@
+"""``blixard vm backup stores``, ``init`` and ``prune``: manage backup stores."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from blixard.cli.backup.options import AskedNode, Store
+from blixard.cli.base.options import command
+from blixard.cli.base.progress import waiting
+from blixard.cli.base.session import Session
+from blixard.cli.base.tables import table
+from blixard.cli.views.records import moment
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.model.sizes import format_bytes
+from blixard.model.vm_backup import VmBackupStore
+
+
+@command("vm backup prune")
+async def prune(session: Session, store: Store = "", node: AskedNode = "") -> None:
+    """Free the space in a store that no backup uses.
+
+    Failed backups can leave such data behind. No backup is deleted. To apply a schedule's
+    retention, use 'blixard vm backup schedule prune'.
+
+    Examples:
+        blixard vm backup prune --store nas
+    """
+    with waiting("freeing space", quiet=session.settings.quiet):
+        reply = await session.client.delete_vm_backups(store=store, node=node)
+    session.result(reply, freed_line(reply))
+
+
+@command("vm backup stores", watchable=True)
+async def stores(session: Session, node: AskedNode = "") -> None:
+    """List a node's backup stores and their state.
+
+    Examples:
+        blixard vm backup stores --node node2
+    """
+    found = (await session.client.vm_backup_stores(node=node)).stores
+    rows = [
+        (
+            store.name,
+            store.path,
+            store.id,
+            store.id and format_bytes(store.free_bytes),
+            moment(store.scrubbed_at_ms) if store.scrubbed_at_ms else "",
+            _store_state(store),
+        )
+        for store in found
+    ]
+    headers = ("NAME", "PATH", "ID", "FREE", "SCRUBBED", "STATE")
+    session.show_list(found, [store.name for store in found], lambda: table(headers, rows))
+
+
+@command("vm backup init")
+async def init(
+    session: Session,
+    store: Annotated[
+        str,
+        typer.Argument(
+            metavar="[STORE]",
+            help="Name in the setting backup.stores. Optional if there is only one.",
+        ),
+    ] = "",
+    node: AskedNode = "",
+) -> None:
+    """Initialize a directory as a backup store.
+
+    Run this once for each store, while its file system is mounted.
+
+    Examples:
+        blixard vm backup init nas
+    """
+    reply = await session.client.init_vm_backup_store(store, node=node)
+    if (made := reply.store) is None or made.problem:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            made.problem if made else "the directory is not a backup store",
+        )
+    done = "is initialized as a backup store" if reply.changed else "is already a backup store"
+    session.result(
+        reply, f"{made.name} ({made.path}) {done}, with {format_bytes(made.free_bytes)} free"
+    )
+
+
+def _store_state(store: VmBackupStore) -> str:
+    counts = f"damaged backups: {store.damaged_backups}, damaged packs: {store.damaged_packs}"
+    damage = counts if store.damaged_backups or store.damaged_packs else ""
+    return "; ".join(filter(None, (store.problem, damage))) or "ready"
+
+
+def freed_line(reply: r.DeleteVmBackupsReply) -> str:
+    """Format the space that a deletion has freed."""
+    later = f"; {format_bytes(reply.waiting_bytes)} more after the running backups finish"
+    return f"{format_bytes(reply.freed_bytes)} freed{later if reply.waiting_bytes else ''}"

@@ -1,0 +1,63 @@
+"""Creates a command's client from the shared options and the environment."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+
+from blixard.cli.base import preload
+from blixard.cli.base.local_reads import LocalReads
+from blixard.cli.base.settings import Settings
+from blixard.client.address import DEFAULT_ENDPOINT, Credentials, parse_all
+from blixard.client.aio import AsyncClient
+from blixard.client.calls.base import log_warning
+from blixard.client.connect import open_wire
+from blixard.client.retry import RetryPolicy
+from blixard.model import validate
+from blixard.transport.endpoint import Endpoint
+
+CALL_SECONDS = 120.0
+
+
+def open_client(
+    settings: Settings,
+    *,
+    attempts: int,
+    timeout: float = CALL_SECONDS,
+    on_warning: Callable[[str], None] = log_warning,
+) -> AsyncClient:
+    """Return a client for the endpoint in `settings`.
+
+    :raises BlixardError: INVALID_ARGUMENT if the endpoint or the credentials are unusable.
+    """
+    endpoint = settings.endpoint or DEFAULT_ENDPOINT
+    credentials = Credentials(
+        token=(settings.token or "").strip(),  # an env file may add a CR
+        ca_file=settings.ca_file or "",
+        caller=os.environ.get("BLIXARD_CALLER", ""),
+        cert_file=os.environ.get("BLIXARD_CERT_FILE", ""),
+    )
+    first, *others = addresses = parse_all(endpoint)
+
+    def open_http() -> Endpoint:
+        preload.aiohttp()
+        return open_wire(first, credentials)
+
+    local_reads = None
+    if first.scheme == "unix" and not others:
+        validate.caller(credentials.caller)
+        local_reads = LocalReads(first.path, credentials.caller, open_http)
+    elif any(address.scheme not in {"grpc", "grpc+unix", "quic"} for address in addresses):
+        preload.aiohttp()
+    return AsyncClient(
+        endpoint,
+        token=credentials.token,
+        ca_file=credentials.ca_file,
+        caller=credentials.caller,
+        cert_file=credentials.cert_file,
+        timeout=timeout,
+        retry=RetryPolicy(attempts=attempts),
+        members=False,  # the process exits before it could use them
+        wire=local_reads,
+        on_warning=on_warning,
+    )

@@ -1,0 +1,58 @@
+"""Defines the options of ``blixard`` itself. Commands also accept them after their own name."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+import blixard
+from blixard.cli.base.settings import Output, Settings
+
+WHERE_HELP = (
+    "Address of the daemon: unix:///PATH, https://HOST:PORT, grpc://HOST:PORT, grpc+unix:///PATH, "
+    "quic://HOST:PORT, ssh://USER@HOST, dns:NAME or mdns:. Several addresses, separated by commas, "
+    "are tried in order. Default: unix:///run/blixard/api.sock."
+)
+CREDENTIAL_HELP = (
+    "API token for https, grpc and quic. Prefer the environment variable, because other users can "
+    "see arguments with ps."
+)
+CA_FILE_HELP = "CA certificate of the cluster (PEM)."
+OUTPUT_HELP = "Output format. Default: table."
+QUIET_HELP = "Print no status messages, and only names in lists."
+
+
+def _show_version(asked: bool) -> None:
+    if asked:
+        typer.echo(f"blixard {blixard.__version__}")
+        raise typer.Exit
+
+
+def root(
+    ctx: typer.Context,
+    endpoint: Annotated[
+        str | None,
+        typer.Option(envvar="BLIXARD_ENDPOINT", show_envvar=True, metavar="URL", help=WHERE_HELP),
+    ] = None,
+    token: Annotated[
+        str | None,
+        typer.Option(
+            envvar="BLIXARD_TOKEN", show_envvar=True, metavar="TOKEN", help=CREDENTIAL_HELP
+        ),
+    ] = None,
+    ca_file: Annotated[
+        str | None,
+        typer.Option(envvar="BLIXARD_CA_FILE", show_envvar=True, metavar="FILE", help=CA_FILE_HELP),
+    ] = None,
+    output: Annotated[Output | None, typer.Option("--output", "-o", help=OUTPUT_HELP)] = None,
+    quiet: Annotated[bool, typer.Option("--quiet", "-q", help=QUIET_HELP)] = False,
+    version: Annotated[
+        bool,
+        typer.Option(
+            "--version", callback=_show_version, is_eager=True, help="Show the version and exit."
+        ),
+    ] = False,
+) -> None:
+    """Store the options that precede the command's name."""
+    ctx.obj = Settings(endpoint=endpoint, token=token, ca_file=ca_file, output=output, quiet=quiet)

@@ -1,0 +1,111 @@
+"""Lays out a command's help. The terminal, the man page and the CLI reference share this layout."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+from typer.core import TyperCommand
+
+Rows = list[tuple[str, str]]
+"""The terms of one section, each with its description."""
+OptionGroups = Mapping[str, str]
+"""Maps a heading to its options, which are separated by spaces."""
+
+GENERAL = "General options"
+_EXAMPLES = "\nExamples:\n"
+_OTHER = "Options"
+_COMMON_GROUPS: OptionGroups = {
+    "Connection options": "--endpoint --token --ca-file",
+    "Waiting options": "--wait --timeout --detach",
+    "Watch options": "--watch --interval",
+    GENERAL: "--output --quiet --version --install-completion --show-completion --help",
+}
+_NO_BRACES = str.maketrans("", "", "{}")
+
+
+class HelpPage(NamedTuple):
+    """The help of a command or a group. The first paragraph is the summary."""
+
+    usage: str
+    paragraphs: list[str]
+    aliases: Sequence[str]
+    sections: dict[str, Rows]
+    examples: list[str]
+
+
+class HelpCommand(TyperCommand):
+    """A command whose help has titled groups of options, aliases and examples."""
+
+    aliases: Sequence[str] = ()
+    option_groups: OptionGroups = {}
+
+    def help_page(self, ctx: Any) -> HelpPage:
+        """Return the command's help."""
+        return build_page(
+            self, ctx, self.aliases, parameter_sections(self, ctx, self.option_groups)
+        )
+
+    def format_help(self, ctx: Any, formatter: Any) -> None:
+        """Write the help for the terminal."""
+        write_page(self.help_page(ctx), formatter)
+
+
+def summary(help_text: str | None) -> str:
+    """Return the first line of a help text."""
+    return (help_text or "").partition("\n")[0]
+
+
+def build_page(
+    command: Any, ctx: Any, aliases: Sequence[str], sections: dict[str, Rows]
+) -> HelpPage:
+    """Build a page from a command's help text, which may end with an ``Examples:`` block."""
+    text, _, examples = inspect.cleandoc(command.help or "").partition(_EXAMPLES)
+    pieces = " ".join(command.collect_usage_pieces(ctx)).translate(_NO_BRACES)
+    return HelpPage(
+        usage=f"{ctx.command_path} {pieces}",
+        paragraphs=[" ".join(part.split()) for part in text.split("\n\n") if part.strip()],
+        aliases=aliases,
+        sections=sections,
+        examples=[line.strip() for line in examples.splitlines() if line.strip()],
+    )
+
+
+def parameter_sections(command: Any, ctx: Any, groups: OptionGroups) -> dict[str, Rows]:
+    """Sort a command's visible parameters into sections. `groups` precede the common groups."""
+    sections: dict[str, Rows] = {
+        title: [] for title in ("Arguments", *groups, _OTHER, *_COMMON_GROUPS)
+    }
+    titles = {
+        flag: title
+        for title, flags in (*_COMMON_GROUPS.items(), *groups.items())
+        for flag in flags.split()
+    }
+    for parameter in command.get_params(ctx):
+        if (record := parameter.get_help_record(ctx)) is None:
+            continue
+        term, description = record
+        if parameter.param_type_name == "argument":
+            sections["Arguments"].append((parameter.metavar, parameter.help))
+        else:
+            title = next((titles[flag] for flag in parameter.opts if flag in titles), _OTHER)
+            sections[title].append((term, description))
+    return {title: rows for title, rows in sections.items() if rows}
+
+
+def write_page(page: HelpPage, formatter: Any) -> None:
+    """Write a page to typer's help formatter."""
+    formatter.write(f"Usage: {page.usage}\n")
+    for paragraph in page.paragraphs:
+        formatter.write_paragraph()
+        with formatter.indentation():
+            formatter.write_text(paragraph)
+    if page.aliases:
+        formatter.write(f"\nAliases: {', '.join(page.aliases)}\n")
+    if page.examples:
+        # Examples are not wrapped, so that they can be copied.
+        formatter.write(_EXAMPLES + "".join(f"  {line}\n" for line in page.examples))
+    for title, rows in page.sections.items():
+        with formatter.section(title):
+            formatter.write_dl(rows, col_max=24)

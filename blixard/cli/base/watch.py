@@ -1,0 +1,109 @@
+"""Implements ``--watch``: polls a list command, and prints its output whenever it changes."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+from collections.abc import Awaitable, Callable
+from contextlib import redirect_stderr, redirect_stdout
+from io import BytesIO, TextIOWrapper
+from typing import Annotated, Any, TextIO
+
+import typer
+
+from blixard.cli.base.session import Session
+from blixard.cli.base.settings import Output
+from blixard.cli.base.values import seconds
+from blixard.model.errors import BlixardError, Code
+
+DEFAULT_INTERVAL_SECONDS = 2
+_CLEAR_SCREEN = "\x1b[H\x1b[2J"
+_TRANSIENT = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED})
+
+WatchFlag = Annotated[
+    bool,
+    typer.Option(
+        "--watch",
+        "-w",
+        help="Print the list again whenever it changes, until Ctrl-C. With -o json, each version "
+        "of the list is one line.",
+    ),
+]
+Interval = Annotated[
+    int | None,
+    typer.Option(
+        "--interval",
+        parser=seconds,
+        metavar="TIME",
+        help=f"Time between checks for --watch. Default: {DEFAULT_INTERVAL_SECONDS}s.",
+    ),
+]
+
+
+def take_interval(arguments: dict[str, Any]) -> int:
+    """Remove the watch options from `arguments`. Return the interval, or 0 without --watch."""
+    watch, interval = arguments.pop("watch"), arguments.pop("interval")
+    if interval is None:
+        return DEFAULT_INTERVAL_SECONDS if watch else 0
+    if not watch:
+        raise typer.BadParameter("requires --watch", param_hint="--interval")
+    if interval < 1:
+        raise typer.BadParameter("must be at least 1s", param_hint="--interval")
+    return int(interval)
+
+
+async def repeat(
+    body: Callable[..., Awaitable[None]], interval: float, session: Session, /, **arguments: Any
+) -> None:
+    """Run a command every `interval` seconds until it is cancelled.
+
+    An outage after the first result causes only a warning, so that a watch survives a restart of
+    the daemon or a leader election.
+    """
+    previous: tuple[str, str] | None = None
+    failing = False
+    while True:
+        try:
+            current = await _capture(body(session, **arguments))
+        except BlixardError as error:
+            if previous is None or error.code not in _TRANSIENT:
+                raise
+            if not failing:
+                sys.stderr.write(f"blixard: warning: {error}; retrying\n")
+            failing = True
+        else:
+            # Printing after an outage shows that the list is current again.
+            if current != previous or failing:
+                output, notes = current
+                sys.stdout.write(_frame(session, output, first=previous is None))
+                sys.stdout.flush()
+                sys.stderr.write(notes)
+            previous, failing = current, False
+        await asyncio.sleep(interval)
+
+
+async def _capture(run: Awaitable[None]) -> tuple[str, str]:
+    """Return what `run` writes to standard output and to standard error."""
+    with _buffer(sys.stdout) as output, _buffer(sys.stderr) as notes:
+        with redirect_stdout(output), redirect_stderr(notes):
+            await run
+        output.seek(0)
+        notes.seek(0)
+        return output.read(), notes.read()
+
+
+def _buffer(stream: TextIO) -> TextIO:
+    """Return a buffer with the encoding of `stream`, on which the escaping of JSON depends."""
+    return TextIOWrapper(BytesIO(), encoding=stream.encoding, errors="backslashreplace")
+
+
+def _frame(session: Session, output: str, *, first: bool) -> str:
+    """Format one version of the list so that a reader can tell where it begins."""
+    if session.settings.output is Output.JSON:
+        return json.dumps(json.loads(output)) + "\n"
+    if session.settings.output is Output.YAML:
+        return f"---\n{output}"
+    if sys.stdout.isatty():
+        return f"{_CLEAR_SCREEN}{output}"
+    return output if first else f"\n{output}"

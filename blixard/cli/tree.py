@@ -1,0 +1,284 @@
+"""Declares the command tree: the groups, the order and sections in the help, and the aliases.
+
+The tree names each command's module instead of importing it. A run therefore imports only the
+module of the command that it executes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+
+class Command(NamedTuple):
+    """A command that `module`, a submodule of `blixard.cli`, defines with ``@command``.
+
+    `summary` repeats the first line of the command's help. Top-level commands set it, so that
+    ``blixard --help`` imports no command module.
+    """
+
+    name: str
+    module: str
+    summary: str = ""
+
+
+class Group(NamedTuple):
+    """A group of commands. `sections` maps each heading in the help to its entries.
+
+    `default` is the command that runs if the first argument is not a command's name.
+    """
+
+    name: str
+    help: str
+    sections: Mapping[str, tuple[Command | Group, ...]]
+    default: str = ""
+
+
+_COMMON_ALIASES = {
+    "list": ("ls",),
+    "show": ("get",),
+    "get": ("show",),
+    "delete": ("rm",),
+    "remove": ("rm",),
+}
+_ALIASES = {
+    "vm stop": ("shutdown",),
+    "vm recover": ("failover",),
+    "node drain": ("evacuate",),
+    "cluster balance": ("rebalance",),
+}
+
+
+def aliases(path: str) -> tuple[str, ...]:
+    """Return the other names of the command at `path`, such as ``vm list``."""
+    return _ALIASES.get(path) or _COMMON_ALIASES.get(path.rpartition(" ")[2], ())
+
+
+def _commands(module: str, names: str) -> tuple[Command, ...]:
+    return tuple(Command(name, module) for name in names.split())
+
+
+def _group(name: str, help_text: str, *entries: Command | Group) -> Group:
+    return Group(name, help_text, {"Commands": entries})
+
+
+_SNAPSHOT = _group(
+    "snapshot",
+    """Manage snapshots of a VM.
+
+    A snapshot is stored inside the VM's disk files, so it is lost with them. To protect against
+    the loss of a disk or a host, use 'blixard vm backup'.
+    """,
+    *_commands("vm.snapshot", "create list revert delete"),
+)
+_SCHEDULE = _group(
+    "schedule",
+    "Schedule backups and set their retention.",
+    *_commands("backup.schedule", "set list show delete prune"),
+)
+_BACKUP = Group(
+    "backup",
+    """Back up and restore VMs with their disks.
+
+    'blixard vm backup web1' is short for 'blixard vm backup create web1'. To save the cluster's
+    state, which contains no disks, use 'blixard cluster backup'. See docs/guides/backups.md.
+    """,
+    {
+        "Backups": (*_commands("backup.commands", "create list verify delete"), _SCHEDULE),
+        "Restore": _commands("backup.commands", "restore restore-disk"),
+        "Backup stores": _commands("backup.stores", "stores init prune"),
+    },
+    default="create",
+)
+_OLD_DISK = _group(
+    "old-disk",
+    """Manage the disks that a failover left on the old host.
+
+    An old disk may contain writes that never reached the replica. Blixard keeps it until you
+    delete it.
+    """,
+    *_commands("replication.failover", "list delete"),
+)
+_VM = Group(
+    "vm",
+    """Create, run, migrate and back up VMs.
+
+    See docs/guides/vms.md.
+    """,
+    {
+        "Lifecycle": (
+            *_commands("vm.commands", "create"),
+            *_commands("vm.query", "list show"),
+            *_commands("vm.commands", "update"),
+            *_commands("vm.clone", "clone rename"),
+            *_commands("vm.commands", "wait"),
+            *_commands("vm.power", "delete"),
+        ),
+        "Power": _commands("vm.power", "start stop restart reset pause resume"),
+        "Guest access": (
+            *_commands("vm.commands", "console"),
+            *_commands("vm.display", "display"),
+            *_commands("guest.exec_cp", "exec cp"),
+        ),
+        "Migration and failover": (
+            *_commands("migration.migrate", "migrate"),
+            *_commands("replication.failover", "recover"),
+            _OLD_DISK,
+        ),
+        "Snapshots and backups": (_SNAPSHOT, _BACKUP),
+        "Import and export": (
+            *_commands("vm.import_export", "import export"),
+            *_commands("vm.adopt", "adopt discard"),
+        ),
+    },
+)
+_IMAGE = Group(
+    "image",
+    """Import disk images and distribute them to nodes.
+
+    An image is the read-only base of a VM's root disk. An image replica is an image that is stored
+    on a node. See docs/guides/images.md.
+    """,
+    {
+        "Images": (
+            *_commands("images.import_", "import"),
+            *_commands("images.commands", "list show export verify delete"),
+        ),
+        "Image replicas": _commands(
+            "images.replicas", "share prefetch pin unpin drop copies transfers rules"
+        ),
+    },
+)
+_VOLUME = _group(
+    "volume",
+    """Manage data disks that exist independently of VMs.
+
+    Attach a volume with 'blixard vm update NAME --volume VOLUME'.
+    """,
+    *_commands("vm.volume", "create list show resize delete"),
+)
+_NETWORK = _group(
+    "network", "List the networks that VMs can connect to.", *_commands("vm.network", "list")
+)
+_NODE = Group(
+    "node",
+    """Inspect nodes and drain them for maintenance.
+
+    To add or remove nodes, use 'blixard cluster'. See docs/guides/drain.md.
+    """,
+    {
+        "Status": _commands("cluster.node", "list show"),
+        "Maintenance": (
+            *_commands("cluster.node", "cordon uncordon"),
+            *_commands("migration.drain", "plan drain return"),
+        ),
+    },
+)
+_JOIN_TOKEN = _group(
+    "token",
+    """Manage the enrolment tokens that let hosts join.
+
+    For tokens that authenticate API clients, use 'blixard token'.
+    """,
+    *_commands("cluster.members", "create list revoke"),
+)
+_CLUSTER = Group(
+    "cluster",
+    "Manage membership, quorum and cluster-wide settings.",
+    {
+        "Membership": (
+            *_commands("cluster.members", "status"),
+            _JOIN_TOKEN,
+            *_commands("cluster.join", "join leave"),
+            *_commands("cluster.members", "remove"),
+        ),
+        "Raft roles": _commands("cluster.members", "promote demote transfer"),
+        "VM placement": (
+            *_commands("cluster.placement", "placement"),
+            *_commands("cluster.platform", "platform"),
+            *_commands("migration.balance", "balance"),
+        ),
+        "Disaster recovery": _commands("cluster.members", "backup locate"),
+    },
+)
+_OPERATION = _group(
+    "operation",
+    """Follow and cancel migrations and drains.
+
+    An operation is a long-running task of the cluster. It continues after the command that started
+    it has exited. See docs/guides/live-migration.md.
+    """,
+    *_commands("migration.operation", "list show follow cancel resolve"),
+)
+_TOKEN = _group(
+    "token",
+    """Create and revoke API tokens.
+
+    For tokens that let a host join the cluster, use 'blixard cluster token'. See
+    docs/operations/access-control.md.
+    """,
+    *_commands("access.token", "create list revoke"),
+)
+_CERT = _group(
+    "cert",
+    "Manage node and client certificates.",
+    *_commands("cluster.cert", "show renew"),
+    *_commands("access.client_cert", "create"),
+)
+_POLICY = _group(
+    "policy",
+    """Manage authorization policies.
+
+    Policies are written in Cedar, and extend or restrict the built-in roles. See
+    docs/operations/access-control.md.
+    """,
+    *_commands("access.policy", "list set check delete"),
+)
+_QUOTA = _group(
+    "quota",
+    "Limit the resources that each tenant can use.",
+    *_commands("access.quota", "set get list remove"),
+)
+_AUDIT = _group(
+    "audit", "Read and verify the audit log.", *_commands("access.audit", "list verify")
+)
+_TRANSPORT = _group(
+    "transport",
+    "Inspect the connections between nodes.",
+    *_commands("cluster.transport", "status"),
+)
+
+ROOT = Group(
+    "blixard",
+    """Manage the VMs, images and nodes of a Blixard cluster.
+
+    By default, blixard connects to the daemon on this host. Run 'blixard COMMAND -h' for the
+    options and examples of a command.
+
+    Examples:
+        blixard image import debian.qcow2 --name debian --version 12
+        blixard vm create web1 --image debian:12 --ssh-key ~/.ssh/id_ed25519.pub
+        blixard vm migrate web1 --to node2
+    """,
+    {
+        "Virtual machines": (
+            _VM,
+            Command("console", "guest.console", "Attach to a VM's serial console."),
+            _IMAGE,
+            _VOLUME,
+            _NETWORK,
+        ),
+        "Cluster": (
+            Command("status", "cluster.status", "Show an overview of the cluster's health."),
+            _NODE,
+            _CLUSTER,
+            _OPERATION,
+        ),
+        "Access control": (_TOKEN, _CERT, _POLICY, _QUOTA, _AUDIT),
+        "Troubleshooting": (
+            Command("doctor", "doctor.command", "Check whether this host can run a node."),
+            _TRANSPORT,
+            Command("version", "cluster.status", "Show the version of this program."),
+        ),
+    },
+)

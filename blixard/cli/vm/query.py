@@ -1,0 +1,49 @@
+"""``blixard vm list`` and ``show``, kept apart from the other commands to start quickly."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+import typer
+
+from blixard.cli.base.completion import vm_names
+from blixard.cli.base.options import OfTenant, command
+from blixard.cli.base.session import Session
+from blixard.cli.base.values import mapping
+from blixard.cli.views.records import vm_details, vm_table
+
+Name = Annotated[
+    str, typer.Argument(metavar="NAME", help="Name of the VM.", autocompletion=vm_names)
+]
+
+
+@command("vm list", watchable=True)
+async def list_(
+    session: Session,
+    node: Annotated[str, typer.Option(metavar="NODE", help="Filter by node.")] = "",
+    label: Annotated[
+        list[str] | None, typer.Option(metavar="KEY=VALUE", help="Filter by label. Repeatable.")
+    ] = None,
+    tenant: OfTenant = "",
+) -> None:
+    """List VMs.
+
+    Examples:
+        blixard vm list
+        blixard vm list --node node2 --label role=web --watch
+    """
+    vms = await session.client.list_vms(node=node, labels=mapping(label, "--label"), tenant=tenant)
+    session.show_list(vms, [vm.spec.name for vm in vms], lambda: vm_table(vms))
+
+
+@command("vm show")
+async def show(session: Session, name: Name) -> None:
+    """Show the details of a VM.
+
+    Examples:
+        blixard vm show web1
+        blixard vm show web1 -o yaml
+    """
+    session.vm = name
+    vm = await session.client.vm(name)
+    session.show(vm, lambda: vm_details(vm))
