@@ -183,8 +183,7 @@ def _table(title: str, rows: Rows) -> str:
     lines = [f"| {title} | Description |", "|---|---|"]
     for term, description in rows:
         # Renderers disagree about a pipe inside code in a table, so each choice is its own span.
-        choices = re.sub(r"<([^<>]*\|[^<>]*)>", r"\1", term).split("|")
-        cell = " \\| ".join(f"`{choice}`" for choice in choices)
+        cell = " \\| ".join(f"`{choice}`" for choice in term.split("|"))
         lines.append(f"| {cell} | {_markdown(description)} |")
     return "\n".join(lines)
 

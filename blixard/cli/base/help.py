@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -22,7 +23,8 @@ _COMMON_GROUPS: OptionGroups = {
     "Watch options": "--watch --interval",
     GENERAL: "--output --quiet --version --install-completion --show-completion --help",
 }
-_NO_BRACES = str.maketrans("", "", "{}")
+_CHOICES = re.compile(r"<(?:list\[)?([^<>\]]*\|[^<>\]]*)\]?>")
+"""Matches how typer shows an option's choices, as in ``<list[a|b]>``."""
 
 
 class HelpPage(NamedTuple):
@@ -62,9 +64,11 @@ def build_page(
 ) -> HelpPage:
     """Build a page from a command's help text, which may end with an ``Examples:`` block."""
     text, _, examples = inspect.cleandoc(command.help or "").partition(_EXAMPLES)
-    pieces = " ".join(command.collect_usage_pieces(ctx)).translate(_NO_BRACES)
+    pieces = [_usage(parameter) for parameter in command.params if _is_argument(parameter)]
+    if hasattr(command, "commands"):
+        pieces.append("COMMAND [ARGS]...")
     return HelpPage(
-        usage=f"{ctx.command_path} {pieces}",
+        usage=" ".join((ctx.command_path, "[OPTIONS]", *pieces)),
         paragraphs=[" ".join(part.split()) for part in text.split("\n\n") if part.strip()],
         aliases=aliases,
         sections=sections,
@@ -86,11 +90,11 @@ def parameter_sections(command: Any, ctx: Any, groups: OptionGroups) -> dict[str
         if (record := parameter.get_help_record(ctx)) is None:
             continue
         term, description = record
-        if parameter.param_type_name == "argument":
-            sections["Arguments"].append((parameter.metavar, parameter.help))
+        if _is_argument(parameter):
+            sections["Arguments"].append((_usage(parameter), parameter.help))
         else:
             title = next((titles[flag] for flag in parameter.opts if flag in titles), _OTHER)
-            sections[title].append((term, description))
+            sections[title].append((_CHOICES.sub(r"\1", term), description))
     return {title: rows for title, rows in sections.items() if rows}
 
 
@@ -109,3 +113,15 @@ def write_page(page: HelpPage, formatter: Any) -> None:
     for title, rows in page.sections.items():
         with formatter.section(title):
             formatter.write_dl(rows, col_max=24)
+
+
+def _is_argument(parameter: Any) -> bool:
+    return bool(parameter.param_type_name == "argument")
+
+
+def _usage(argument: Any) -> str:
+    """Mark an argument as optional or repeatable, unless its metavar already does."""
+    name: str = argument.metavar
+    if not argument.required and not name.startswith("["):
+        name = f"[{name}]"
+    return f"{name}..." if argument.nargs == -1 and not name.endswith("...") else name

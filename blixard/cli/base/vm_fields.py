@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Annotated, Any
 
 import typer
@@ -18,6 +19,15 @@ from blixard.model.vm_fields import BY_NAME, Change, FieldType
 _EXAMPLE_MIB = {"memory_mib": "--memory 2GiB", "disk_mib": "--disk 20GiB"}
 _WHEN = {Change.REBOOT: "Changes take effect at the next start."}
 
+_FLAGS = {
+    "autostart_order": "--autostart-order",
+    "max_memory_mib": "--max-memory",
+    "max_vcpus": "--max-vcpus",
+    "memory_mib": "--memory",
+    "vcpus": "--vcpus",
+}
+"""The options for the API field names that the shared field descriptions mention."""
+_FIELD_NAME = re.compile(rf"(?<![\w-])(?:{'|'.join(_FLAGS)})\b")
 OPTION_GROUPS = {
     "Identity options": "--name --description --label --labels --no-labels --tenant",
     "CPU and memory options": "--vcpus --memory --max-vcpus --max-memory --platform",
@@ -50,7 +60,7 @@ def field_help(name: str) -> str:
         parts.append(f"Other {when[0].lower()}{when[1:]}" if field.redefines else when)
     if name in _EXAMPLE_MIB:
         parts.append(f"Example: {_EXAMPLE_MIB[name]}.")
-    return " ".join(parts)
+    return _FIELD_NAME.sub(lambda match: _FLAGS[match[0]], " ".join(parts))
 
 
 def _size(name: str) -> Any:

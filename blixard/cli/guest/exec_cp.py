@@ -34,7 +34,7 @@ _STDIN_MAX = (1 << 20) + 1  # one byte over the limit, so that the daemon report
 _IN_GUEST = re.compile(r"([a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?):(/.*)", re.DOTALL)
 
 
-@command("vm exec")
+@command("vm exec", option_groups={"Program options": "--env --no-stdin --timeout"})
 async def exec_(
     session: Session,
     name: Annotated[
