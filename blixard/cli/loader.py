@@ -80,7 +80,7 @@ class LazyGroup(TyperGroup):
     def _row(self, entry: tree.Command | tree.Group) -> tuple[str, str]:
         names = ", ".join((entry.name, *tree.aliases(f"{self._prefix}{entry.name}")))
         declared = entry.summary if isinstance(entry, tree.Command) else ""
-        return names, declared or self.commands[entry.name].short_help
+        return names, declared or summary(self.commands[entry.name].help)
 
 
 def load_root() -> LazyGroup:

@@ -34,14 +34,14 @@ class Group(NamedTuple):
     default: str = ""
 
 
-_COMMON_ALIASES = {
+_COMMON_ALIASES: Mapping[str, tuple[str, ...]] = {
     "list": ("ls",),
     "show": ("get",),
     "get": ("show",),
     "delete": ("rm",),
     "remove": ("rm",),
 }
-_ALIASES = {
+_ALIASES: Mapping[str, tuple[str, ...]] = {
     "vm stop": ("shutdown",),
     "vm recover": ("failover",),
     "node drain": ("evacuate",),
@@ -51,7 +51,7 @@ _ALIASES = {
 
 def aliases(path: str) -> tuple[str, ...]:
     """Return the other names of the command at `path`, such as ``vm list``."""
-    return _ALIASES.get(path) or _COMMON_ALIASES.get(path.rpartition(" ")[2], ())
+    return _ALIASES.get(path, ()) + _COMMON_ALIASES.get(path.rpartition(" ")[2], ())
 
 
 def _commands(module: str, names: str) -> tuple[Command, ...]:

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from blixard.cli.base import preload
 from blixard.cli.base.local_reads import LocalReads
 from blixard.cli.base.settings import Settings
-from blixard.client.address import DEFAULT_ENDPOINT, Credentials, parse_all
+from blixard.client import address
 from blixard.client.aio import AsyncClient
 from blixard.client.calls.base import log_warning
 from blixard.client.connect import open_wire
@@ -30,14 +30,14 @@ def open_client(
 
     :raises BlixardError: INVALID_ARGUMENT if the endpoint or the credentials are unusable.
     """
-    endpoint = settings.endpoint or DEFAULT_ENDPOINT
-    credentials = Credentials(
+    endpoint = settings.endpoint or address.DEFAULT_ENDPOINT
+    credentials = address.Credentials(
         token=(settings.token or "").strip(),  # an env file may add a CR
         ca_file=settings.ca_file or "",
         caller=os.environ.get("BLIXARD_CALLER", ""),
         cert_file=os.environ.get("BLIXARD_CERT_FILE", ""),
     )
-    first, *others = addresses = parse_all(endpoint)
+    first, *others = addresses = address.parse_all(endpoint)
 
     def open_http() -> Endpoint:
         preload.aiohttp()
@@ -47,7 +47,7 @@ def open_client(
     if first.scheme == "unix" and not others:
         validate.caller(credentials.caller)
         local_reads = LocalReads(first.path, credentials.caller, open_http)
-    elif any(address.scheme not in {"grpc", "grpc+unix", "quic"} for address in addresses):
+    elif any(entry.scheme not in {"grpc", "grpc+unix", "quic"} for entry in addresses):
         preload.aiohttp()
     return AsyncClient(
         endpoint,
