@@ -34,12 +34,12 @@ async def endpoint(tmp_path: Path) -> AsyncIterator[str]:
 async def test_policies_are_set_listed_and_deleted(run: Run, tmp_path: Path) -> None:
     file = tmp_path / "night.cedar"
     file.write_text('forbid (principal == Caller::"token:x", action, resource);\n')
-    assert (await run("policy", "check", str(file))).out == "good: 1 policy\n"
+    assert (await run("policy", "check", str(file))).out == "valid: 1 policy\n"
     assert (await run("policy", "set", "night", str(file))).out == "policy night is set\n"
-    assert (await run("policy", "set", "night", str(file))).out == "policy night is as it was\n"
+    assert (await run("policy", "set", "night", str(file))).out == "policy night is unchanged\n"
     listed = (await run("policy", "list")).out
-    assert "// tenants: comes with Blixard\nforbid" in listed
-    assert listed.endswith(f"// night: your own\n{file.read_text()}")
+    assert "// tenants: built in\nforbid" in listed
+    assert listed.endswith(f"// night: custom\n{file.read_text()}")
     assert (await run("policy", "delete", "night", "--yes")).out == "policy night is deleted\n"
     assert "night" not in (await run("policy", "list", "-q")).out.split()
 
@@ -76,7 +76,7 @@ async def test_quotas_are_set_field_by_field(run: Run) -> None:
     ran = await run("vm", "create", "b", "--image", "tiny:1", "--tenant", "acme")
     assert "quota vms of tenant acme is 1: 1 used, 1 more asked" in ran.err
     assert (await run("quota", "list", "-q")).out == "acme\ndefault\n"
-    assert (await run("quota", "remove", "acme")).out == "acme has no quota now\n"
+    assert (await run("quota", "remove", "acme")).out == "the quota of acme is removed\n"
     assert (await run("quota", "set", "acme")).code == 2
 
 
@@ -109,7 +109,7 @@ async def test_what_a_new_token_was_hardly_meant_to_be_is_said(run: Run) -> None
     create = ("token", "create", "--role", "viewer", "--name")
     ran = await run(*create, "a", "--ttl", "0")
     assert (ran.code, ran.out[:4]) == (0, "blx_")
-    assert "--ttl 0 sets no end" in ran.err
+    assert "--ttl 0 is the same as no --ttl" in ran.err
     ran = await run(*create, "b", "--ttl", "1h", "--tenant", "acmee")
     assert "warning: tenant acmee is new, and has no quota" in ran.err
     assert "sets no end" not in ran.err
@@ -119,11 +119,11 @@ async def test_a_vm_moves_to_another_tenant(run: Run) -> None:
     create = ("vm", "create", "a", "--image", "tiny:1", "--tenant", "lab", "--no-start")
     assert (await run(*create)).code == 0
     moved = await run("vm", "update", "a", "--tenant", "acme")
-    assert (moved.code, moved.out) == (0, "a is moved to tenant acme\n")
+    assert (moved.code, moved.out) == (0, "a is transferred to tenant acme\n")
     assert "warning: tenant acme is new" in moved.err
-    assert (await run("vm", "update", "a", "--tenant", "acme")).out == "a is as it was\n"
+    assert (await run("vm", "update", "a", "--tenant", "acme")).out == "a is unchanged\n"
     both = await run("vm", "update", "a", "--tenant", "lab", "--vcpus", "2")
-    assert both.out.endswith("a is changed, and moved to tenant lab\n")
+    assert both.out.endswith("a is changed, and transferred to tenant lab\n")
 
 
 async def test_a_token_is_delegated(run: Run) -> None:

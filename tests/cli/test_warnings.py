@@ -50,7 +50,7 @@ async def test_a_warning_is_a_line_on_standard_error(
     assert ran.err == ""
     assert "web1 is changed\n" in ran.out and "cloud-init clean" in said(ran)
     ran = await run("vm", "update", "web1", "--user-data", str(data))
-    assert said(ran) == "web1 is as it was"
+    assert said(ran) == "web1 is unchanged"
 
 
 async def test_a_program_gets_warnings_where_it_says_and_in_its_log_otherwise(

@@ -45,7 +45,7 @@ def test_what_cannot_be_read_is_said(tmp_path: Path) -> None:
         (GuestLogs(), Level.OK, "at most 8 MiB", ""),
         (GuestLogs(max_bytes=1 << 20, max_backups=0), Level.OK, "at most 1 MiB", ""),
         (GuestLogs(max_bytes=0), Level.WARN, "does not rotate", "max_size"),
-        (GuestLogs(handler="file"), Level.WARN, "QEMU itself", "logrotate.d"),
+        (GuestLogs(handler="file"), Level.WARN, "QEMU writes", "logrotate.d"),
         (GuestLogs(handler="file", logrotate=True), Level.OK, "rotated by", ""),
     ],
 )
