@@ -13,6 +13,7 @@ from typer.core import TyperGroup
 from blixard.cli import tree
 from blixard.cli.base import global_options
 from blixard.cli.base.help import HelpPage, build_page, parameter_sections, summary, write_page
+from blixard.cli.base.plain_values import skip_conversion
 
 
 class _Subcommands(Mapping[str, Any]):
@@ -95,6 +96,7 @@ def load_root() -> LazyGroup:
     root = typer.main.get_command(app)
     assert isinstance(root, LazyGroup)
     root.declare(tree.ROOT, "")
+    skip_conversion(root)
     return root
 
 
@@ -108,4 +110,5 @@ def _load(entry: tree.Command | tree.Group, path: str) -> Any:
     import_module(f"blixard.cli.{entry.module}")
     command = build_command(path)
     command.aliases = tree.aliases(path)
+    skip_conversion(command)
     return command

@@ -23,6 +23,7 @@ SLOW = {
     "cryptography",
     "grpc",
     "paramiko",
+    "pydantic",
     "rich",
     "structlog",
     "yaml",

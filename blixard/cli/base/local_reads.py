@@ -1,6 +1,6 @@
 """Makes short read-only calls over the daemon's Unix socket without importing aiohttp.
 
-Importing aiohttp takes a third of the processor time of a command such as ``blixard vm list``.
+Importing aiohttp would add about half to the processor time of ``blixard vm list``.
 """
 
 from __future__ import annotations

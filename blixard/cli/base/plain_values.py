@@ -1,0 +1,35 @@
+"""Lets absent options and plain text bypass typer's conversion, which imports pydantic.
+
+That import would add about half to the processor time of ``blixard vm list``.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+
+def skip_conversion(command: Any) -> None:
+    """Make a command's optional parameters pass on the values that need no conversion."""
+    for parameter in command.params:
+        if not parameter.required:
+            _wrap(parameter)
+
+
+def _wrap(parameter: Any) -> None:
+    convert = parameter.process_value
+    # typer does not document the descriptor. Without it, text is converted as usual.
+    descriptor = getattr(parameter, "type_descriptor", None)
+    is_text = (
+        descriptor is not None
+        and descriptor.annotation is str
+        and descriptor.parameter_info.parser is None
+    )
+
+    def process_value(ctx: Any, value: Any) -> Any:
+        if value is None:
+            value = () if parameter.multiple or parameter.nargs == -1 else None
+        elif not (is_text and isinstance(value, str) and value.isascii()):
+            return convert(ctx, value)
+        return value if parameter.callback is None else parameter.callback(ctx, parameter, value)
+
+    parameter.process_value = process_value
