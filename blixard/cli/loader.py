@@ -104,6 +104,7 @@ def _load(entry: tree.Command | tree.Group, path: str) -> Any:
     if isinstance(entry, tree.Group):
         group = LazyGroup(name=entry.name, rich_markup_mode=None)
         group.declare(entry, f"{path} ")
+        skip_conversion(group)
         return group
     from blixard.cli.base.options import build_command  # noqa: PLC0415 - not needed for --help
 

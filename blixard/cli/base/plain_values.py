@@ -13,6 +13,16 @@ def skip_conversion(command: Any) -> None:
     for parameter in command.params:
         if not parameter.required:
             _wrap(parameter)
+    create_help_option = command.get_help_option
+
+    # The help option is not among the parameters: typer creates it on first use.
+    def get_help_option(ctx: Any) -> Any:
+        option = create_help_option(ctx)
+        if option is not None and "process_value" not in vars(option):
+            _wrap(option)
+        return option
+
+    command.get_help_option = get_help_option
 
 
 def _wrap(parameter: Any) -> None:

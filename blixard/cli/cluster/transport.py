@@ -87,8 +87,10 @@ def _state(link: TransportLink) -> str:
     if link.state is CircuitState.CLOSED:
         return "works"
     if link.state is CircuitState.HALF_OPEN:
-        return "failed, retrying"
-    return f"failed, retrying in {link.retry_in_ms / 1000:.1f} s" if link.retry_in_ms else "failed"
+        return "failed, being tried"
+    return (
+        f"failed, tried again in {link.retry_in_ms / 1000:.1f} s" if link.retry_in_ms else "failed"
+    )
 
 
 def _ms(microseconds: int) -> str:
