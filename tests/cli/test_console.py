@@ -86,7 +86,7 @@ async def test_keys_go_to_the_guest_until_the_escape(
     typed = b"\recho $((6*7))\x03\x04\r"
     logs = {BOOT_LOG + Shell().type(keys) for keys in (typed, typed + b"ls")}
     assert cluster.console_log("web1").read_bytes() in logs
-    await terminal.until(b"Left the console of web1.")
+    await terminal.until(b"Detached from the console of web1.")
 
 
 async def test_it_ends_with_the_guest(spawn: Spawn, terminal: Terminal, cluster: ApiNode) -> None:
@@ -94,7 +94,7 @@ async def test_it_ends_with_the_guest(spawn: Spawn, terminal: Terminal, cluster:
     await cluster.node.call("VmService/StopVm", r.StopVmRequest(name="web1"))
     assert await ended(process) == 0
     assert terminal.restored
-    await terminal.until(b"web1 is off.")
+    await terminal.until(b"web1 has stopped.")
 
 
 @pytest.mark.parametrize(
@@ -153,7 +153,7 @@ async def test_a_guest_that_moves_is_followed(
     ends = dict.fromkeys(("stdin", "stdout", "stderr"), terminal.inner)
     process = await spawn("console", "web1", **ends)
     assert await ended(process) == 0
-    await terminal.until(b"[web1 moved to demo2]\r\n")
+    await terminal.until(b"[web1 migrated to demo2]\r\n")
     before, after = r.ConsoleChunk(data=BOOT_LOG), r.ConsoleChunk(data=b"it goes on\n")
     cluster.answer("ReadVmConsole", before, moved, after, STALL)
     pipe = asyncio.subprocess.PIPE

@@ -112,7 +112,7 @@ async def test_a_terminal_is_asked_twice_and_shows_nothing(spawn: Spawn, cluster
     # Without a controlling terminal, the question goes to standard error.
     process = await spawn(*CREATE, "--password", "-", stdin=theirs, start_new_session=True)
     assert process.stderr is not None
-    for question in (b"Password: ", b"Once more: "):
+    for question in (b"Password: ", b"Repeat password: "):
         await process.stderr.readuntil(question)
         os.write(ours, b"hush\n")
     assert await process.wait() == 0

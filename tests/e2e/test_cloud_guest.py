@@ -114,7 +114,7 @@ def test_it_has_the_packages_of_the_option_and_of_the_file(user: User) -> None:
 
 def test_the_password_opens_its_console(user: User) -> None:
     with closing(Person(user.node.endpoint, name="desk1")) as person:
-        person.until(b"Ctrl-] leaves")
+        person.until(b"Ctrl-] to detach")
         for typed, answer in (("", "login: "), ("debian", "Password: "), (PASSWORD, ":~$ ")):
             person.type(f"{typed}\r".encode())
             person.until(answer.encode())

@@ -51,14 +51,14 @@ class Person:
         return seen
 
     def prompt(self) -> None:
-        self.until(b"Ctrl-] leaves")
+        self.until(b"Ctrl-] to detach")
         self.type(b"\r")
         self.until(b"# ")
 
     def leave(self) -> None:
         """Type the escape; the command ends well and the terminal is as it was."""
         self.type(b"\x1d")
-        self.until(b"Left the console of")
+        self.until(b"Detached from the console of")
         assert self.process.wait(SECONDS) == 0
         assert termios.tcgetattr(self._inner) == self._before
 

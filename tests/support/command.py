@@ -19,7 +19,13 @@ from tests.support.fork_server import ForkServer
 SECONDS = 300.0
 
 _PROGRAM = "from blixard.cli.__main__ import start\nraise SystemExit(start())\n"
-_MODULES = ("blixard.cli.main", "blixard.transport.http.client", "pydantic.type_adapter")
+_MODULES = (
+    "blixard.cli.main",
+    "blixard.cli.base.connect",
+    "blixard.cli.vm.commands",
+    "blixard.transport.http.client",
+    "pydantic.type_adapter",
+)
 _fork_servers: list[ForkServer] = []
 
 
