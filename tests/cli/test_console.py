@@ -58,7 +58,7 @@ async def opened(spawn: Spawn, terminal: Terminal, *arguments: str) -> asyncio.s
     """The command, connected to the guest."""
     ends = dict.fromkeys(("stdin", "stdout", "stderr"), terminal.inner)
     process = await spawn("console", "web1", *arguments, **ends)
-    await terminal.until(b"Ctrl-] leaves")
+    await terminal.until(b"Ctrl-] to detach")
     while terminal.restored:  # keys that are typed before raw mode may be discarded
         await asyncio.sleep(0.01)
     terminal.type(b"\r")
@@ -74,7 +74,7 @@ async def test_keys_go_to_the_guest_until_the_escape(
     spawn: Spawn, terminal: Terminal, cluster: ApiNode
 ) -> None:
     process = await opened(spawn, terminal)
-    assert b"Ctrl-] leaves" in terminal.seen
+    assert b"Ctrl-] to detach" in terminal.seen
     assert not terminal.restored
     # Ctrl-C and Ctrl-D are the guest's, not ours.
     terminal.type(b"echo $((6*7))\x03\x04\r")

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import suppress
 
 from blixard.cli.base.failures import Failed
-from blixard.cli.base.parallel import raise_for, side_by_side
+from blixard.cli.base.parallel import side_by_side
 from blixard.cli.base.session import Session
 from blixard.model.errors import BlixardError, Code
 
@@ -30,19 +30,6 @@ async def lookup_failures(
     if len(sessions) < 2:
         return {}
     return (await side_by_side(dict(sessions), check))[1]
-
-
-async def require_vms(session: Session, names: list[str]) -> None:
-    """Raise SomeFailed if several VMs are named and any of them does not exist."""
-    failed = await lookup_failures({name: session.about(name) for name in names}, session.client.vm)
-    reject(session, failed, names)
-
-
-def reject(session: Session, failed: dict[str, Failed], names: list[str]) -> None:
-    """Raise SomeFailed if a lookup has failed. JSON and YAML output get an empty list."""
-    if failed:
-        session.result([])
-        raise_for(failed, names)
 
 
 async def missing_names(

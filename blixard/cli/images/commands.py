@@ -11,7 +11,6 @@ import typer
 from blixard.cli.base.completion import image_references
 from blixard.cli.base.options import OfTenant, command
 from blixard.cli.base.parallel import raise_for, side_by_side
-from blixard.cli.base.precheck import lookup_failures, reject
 from blixard.cli.base.progress import transferring
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import image_parts
@@ -161,11 +160,6 @@ async def delete(
     for reference, about in under_way.items():
         about.image = reference
 
-    async def look_up(reference: str) -> None:
-        name, version = parts[reference]
-        await session.client.image(name, version=version)
-
-    reject(session, await lookup_failures(under_way, look_up), references)
     done, failed = await side_by_side(
         under_way, lambda reference: session.client.delete_image(*parts[reference])
     )

@@ -10,7 +10,7 @@ import typer
 from blixard.cli.base.completion import node_names, vm_names
 from blixard.cli.base.options import OfTenant, command
 from blixard.cli.base.parallel import raise_for, side_by_side
-from blixard.cli.base.precheck import missing_names, require_vms
+from blixard.cli.base.precheck import missing_names
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import owned
 from blixard.cli.base.wait import Patience, Wait, settled, telling
@@ -19,6 +19,7 @@ from blixard.model.durations import roughly
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import RecoverVmReply
 from blixard.model.sizes import format_bytes
+from blixard.model.validate import vm_name
 from blixard.model.vm import VmState, WaitCondition
 from blixard.model.vm_recovery import OldDisk
 
@@ -100,7 +101,8 @@ async def recover(
         raise typer.BadParameter("give either VM names or --all", param_hint="NAME")
     if all_ and not from_node:
         raise typer.BadParameter("name the failed node with --from", param_hint="--all")
-    await require_vms(session, names or [])
+    for name in names or ():
+        vm_name(name, "name")
     names = names or await _vms_of(session, from_node)
     if not names:
         session.result([], f"no VM is on {from_node}: nothing to do")

@@ -10,7 +10,6 @@ import typer
 from blixard.cli.base.completion import vm_names
 from blixard.cli.base.options import command
 from blixard.cli.base.parallel import raise_for, side_by_side
-from blixard.cli.base.precheck import require_vms
 from blixard.cli.base.progress import waiting
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import seconds
@@ -83,7 +82,6 @@ async def start(
             "starting",
             one,
             lambda vm: f"{vm.spec.name} was started",
-            has_quorum=False,
         )
     else:
         await _each(session, names, "starting", one)
@@ -227,8 +225,6 @@ async def _each(
     doing: str,
     act: Callable[[str], Awaitable[Vm]],
     line: Callable[[Vm], str] = vm_line,
-    *,
-    has_quorum: bool = True,
 ) -> None:
     """Run `act` for each VM concurrently, and print the results in the order of `names`.
 
@@ -243,11 +239,9 @@ async def _each(
         session.result(vm, line(vm))
         return
 
-    if has_quorum:
-        await require_vms(session, names)
-    else:
-        for name in names:  # a lookup would need quorum
-            vm_name(name, "name")
+    # Only the syntax is checked first. A script that lists a deleted VM must still stop the others.
+    for name in names:
+        vm_name(name, "name")
 
     async def left() -> str:
         return ", ".join(under_way)
