@@ -79,7 +79,7 @@ def _found(store: Store, wanted: Callable[[Label], bool]) -> Found:
         except FileNotFoundError:
             continue  # deleted meanwhile
         except Damaged as error:
-            unreadable[label] = f"its manifest {error}"
+            unreadable[label] = f"the manifest {error}"
     backups.sort(key=lambda backup: (backup.created_at_ms, backup.id))
     return Found(tuple(backups), unreadable)
 

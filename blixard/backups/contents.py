@@ -112,7 +112,7 @@ def _read_lacking(pieces: Pieces, digests: Sequence[bytes]) -> dict[bytes, bytes
     lacking = pieces.lacking(digests)
     found = pieces.read(list(lacking))
     if len(found) < len(lacking):
-        raise Damaged("has pieces that are missing or damaged")
+        raise Damaged("has chunks that are missing or damaged")
     return found
 
 
@@ -136,7 +136,7 @@ def runs_of(
         zero = name == ZEROS
         block = _ZERO_BLOCK[:length] if zero else found.get(name, b"")
         if len(block) != length:
-            raise Damaged("has pieces that are missing or damaged")
+            raise Damaged("has chunks that are missing or damaged")
         if offset != end or runs[-1][1] != zero or (not zero and offset - runs[-1][0] >= most):
             runs.append((offset, zero, []))
         runs[-1][2].append(block)

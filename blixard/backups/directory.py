@@ -59,15 +59,18 @@ class Directory:
             marker = msgspec.json.decode((path / MARKER).read(_MARKER_BYTES_MAX), type=_Marker)
         except FileNotFoundError:
             raise self._unusable(
-                f"has no {MARKER}: mount it or, if it is new, say 'blixard vm backup init {name}'"
+                f"has no {MARKER}: mount the store or, if it is new, run 'blixard vm backup init "
+                f"{name}'"
             ) from None
         except (Damaged, msgspec.MsgspecError, UnicodeError, RecursionError) as error:
             raise self._unusable(
-                f"has a damaged {MARKER}: remove that file, and 'blixard vm backup init {name}' "
-                "writes it anew"
+                f"has a damaged {MARKER}: remove that file, then run 'blixard vm backup init "
+                f"{name}' to recreate it"
             ) from error
         if marker.format != FORMAT:
-            raise self._unusable(f"has format {marker.format}, and this version reads {FORMAT}")
+            raise self._unusable(
+                f"has format {marker.format}, but this version supports only format {FORMAT}"
+            )
         self.id = marker.id
 
     def free_bytes(self) -> int | None:

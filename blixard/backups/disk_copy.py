@@ -11,7 +11,7 @@ from blixard.backups.packs import PIECE_BYTES
 from blixard.backups.visit import Visit
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, READ_BYTES_MAX, DiskReader, Extent
 
-assert BLOCK_BYTES == PIECE_BYTES, "the format has one piece for each block"
+assert BLOCK_BYTES == PIECE_BYTES, "the format stores one chunk per block"
 
 _RUN = re.compile(f"1{{1,{READ_BYTES_MAX // BLOCK_BYTES}}}")
 

@@ -129,8 +129,8 @@ class Lease:
         if not self._path.is_dir():
             raise BlixardError(
                 Code.UNAVAILABLE,
-                f"backup store {self._directory.name} was unmounted meanwhile, or was out of reach "
-                "for so long that the others took this work for dead: try again",
+                f"backup store {self._directory.name} was unmounted during this job, or was "
+                "unreachable until the job's lease expired: try again",
             )
 
 

@@ -107,8 +107,8 @@ class Body(Value, frozen=True):
         yield "its image", self.image.content
         yield "its root disk", self.root
         yield from ((f"volume {volume.name}", volume.content) for volume in self.volumes)
-        yield "its firmware's variables", self.variables
-        yield "its TPM's state", self.tpm
+        yield "its firmware variables", self.variables
+        yield "its TPM state", self.tpm
 
 
 class Head(Value, frozen=True):
@@ -148,13 +148,13 @@ def written(manifest: Manifest) -> bytes:
 def read_head(label: Label, first: bytes, second: bytes, size: int) -> Head:
     """Decode the head from the first two lines of a file of `size` bytes. :raises Damaged:"""
     if first != digest_of(second).hex().encode() + b"\n":
-        raise Damaged("has a damaged beginning")
+        raise Damaged("has a damaged header")
     head = _decoded(second, Head)
     if size != len(first) + len(second) + head.body_bytes:
-        raise Damaged("is not as long as it says")
+        raise Damaged("does not have the length that its header specifies")
     backup = head.backup
     if label_of(backup) != label:
-        raise Damaged("is that of another backup")
+        raise Damaged("belongs to another backup")
     try:
         names = (backup.name, backup.tenant, backup.node, *backup.volumes)
         for name in (*names, *filter(None, [backup.schedule])):
@@ -163,10 +163,10 @@ def read_head(label: Label, first: bytes, second: bytes, size: int) -> Head:
         validate.text("cluster_id", backup.cluster_id, 64)
         validate.SPEC["labels"].check(backup.labels, "labels")
     except BlixardError as error:
-        raise Damaged(f"is not understood: {error.message}") from error
+        raise Damaged(f"is invalid: {error.message}") from error
     numbers = (backup.size_bytes, backup.read_bytes, backup.written_bytes)
     if not 0 <= backup.created_at_ms < _YEAR_9999_MS or not all(0 <= n < 1 << 63 for n in numbers):
-        raise Damaged("has a time or a size that cannot be")
+        raise Damaged("has an invalid time or size")
     return head
 
 
@@ -176,19 +176,19 @@ def read_body(head: Head, data: bytes) -> Body:
         raise Damaged("is damaged")
     body = _decoded(data, Body)
     if tuple(volume.name for volume in body.volumes) != head.backup.volumes:
-        raise Damaged("names other volumes than it has")
+        raise Damaged("lists different volumes in its header and its body")
     for what, content in body.contents():
         if not all(0 <= place * LIST_SPAN < content.size_bytes for place in content.lists):
             raise Damaged(f"has blocks beyond the end of {what}")
     if max(body.variables.size_bytes, body.tpm.size_bytes) > 4 * STATE_MAX:
-        raise Damaged("has more of a firmware's variables or a TPM's state than there can be")
+        raise Damaged("has firmware variables or a TPM state that exceed the maximum size")
     return body
 
 
 def names_in(piece: bytes) -> list[bytes]:
     """Split a block list into its entries, one per block. :raises Damaged:"""
     if len(piece) != LIST_BLOCKS * len(ZEROS):
-        raise Damaged("has a list that is none")
+        raise Damaged("has an invalid block list")
     return [piece[at : at + len(ZEROS)] for at in range(0, len(piece), len(ZEROS))]
 
 
@@ -201,4 +201,4 @@ def _decoded(data: bytes, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(data, type=kind)
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
-        raise Damaged(f"is not understood: {validate.shown(str(error))}") from error
+        raise Damaged(f"cannot be parsed: {validate.shown(str(error))}") from error

@@ -58,7 +58,7 @@ def backup_damage(directory: Directory, label: Label) -> str:
         text = _backup_mark(directory, label).read(_REASON_BYTES_MAX).decode("ascii", "replace")
     except (FileNotFoundError, Damaged):
         return ""
-    return "".join(filter(str.isprintable, text)) or "pieces are missing or damaged"
+    return "".join(filter(str.isprintable, text)) or "chunks are missing or damaged"
 
 
 def set_backup_damage(directory: Directory, label: Label, reason: str) -> None:

@@ -88,22 +88,22 @@ def table_bytes(trailer: bytes, size: int) -> int:
         count: int = TRAILER.unpack(trailer)[0]
         if count <= PIECES_MAX and len(MAGIC) + count * _ENTRY.size + TRAILER.size <= size:
             return count * _ENTRY.size
-    raise Damaged("is cut short, or no pack")
+    raise Damaged("is truncated or is not a pack file")
 
 
 def entries_of(table: bytes, trailer: bytes, size: int) -> list[Entry]:
     """Decode and check a pack's table. :raises Damaged:"""
     if digest_of(table) != TRAILER.unpack(trailer)[1] or len(table) % _ENTRY.size:
-        raise Damaged("has a damaged table")
+        raise Damaged("has a damaged chunk table")
     found, offset = [], len(MAGIC)
     for digest, word in _ENTRY.iter_unpack(table):
         length = word & ~_COMPRESSED
         if not 0 < length <= PIECE_BYTES:
-            raise Damaged(f"has a piece of {length} bytes")
+            raise Damaged(f"has a chunk with an invalid length of {length} bytes")
         found.append(Entry(digest, offset, length, word != length))
         offset += length
     if offset + len(table) + TRAILER.size != size:
-        raise Damaged("is not as long as its table says")
+        raise Damaged("does not have the length that its chunk table specifies")
     return found
 
 
@@ -118,5 +118,5 @@ def unpacked(entry: Entry, stored: bytes) -> bytes:
         except zstandard.ZstdError:
             piece = b""
     if not piece or digest_of(piece) != entry.digest:
-        raise Damaged("has a damaged piece")
+        raise Damaged("has a damaged chunk")
     return piece

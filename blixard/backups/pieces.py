@@ -105,7 +105,7 @@ class Pieces:
 
     def flush(self) -> None:
         """Write the pack that is being filled."""
-        assert self._lease is not None, "who writes has one"
+        assert self._lease is not None, "a writer holds a lease"
         if not self._pack.entries:
             return
         self.directory.tick()
@@ -139,7 +139,7 @@ class Pieces:
         """Return one chunk. :raises Damaged:"""
         found = self.read([digest])
         if not found:
-            raise Damaged("has pieces that are missing or damaged")
+            raise Damaged("has chunks that are missing or damaged")
         return found[digest]
 
     def read(self, digests: Sequence[bytes]) -> dict[bytes, bytes]:

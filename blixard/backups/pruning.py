@@ -63,13 +63,13 @@ class Pruning:
                 self._remove_ripe()
         except _Unknown as unknown:
             hindrance = (
-                f"no room is freed while backup {unknown} cannot be read, for nobody knows what it "
-                "needs: delete it, or put its files back"
+                f"cannot free space while backup {unknown} is unreadable, because the chunks that "
+                "it needs are unknown: delete the backup, or restore its files"
             )
         except OSError as error:
             if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
                 raise
-            hindrance = "the store is too full to write half-empty packs anew: delete more"
+            hindrance = "the store is too full to repack partly used packs: delete more backups"
         freed = max(0, self._removed_bytes - self._pieces.written_bytes)
         return Freed(freed, self._waiting_bytes, hindrance)
 

@@ -85,13 +85,15 @@ class Scrubber:
                 failing = False
             except BlixardError as error:
                 if not failing:  # a read-only store fails at every poll
-                    _log.warning("cannot scrub a backup store", store=self._name, error=str(error))
+                    _log.warning(
+                        "failed to scrub a backup store", store=self._name, error=str(error)
+                    )
                 failing = True
             except (
                 OSError,
                 RuntimeError,
             ):  # out of descriptors or threads: must not end the daemon
-                _log.exception("cannot start a scrub", store=self._name)
+                _log.exception("failed to start a scrub", store=self._name)
 
     async def step(self) -> bool:
         """Do one slice of the due work; return whether more is left. :raises BlixardError:"""

@@ -66,12 +66,12 @@ class Stores:
         if not self.paths:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                "the node has no store for backups: name a directory in its setting backup.stores, "
-                'as in stores = { nas = "/mnt/nas/blixard" }, and restart it',
+                "the node has no backup store: add a directory to its setting backup.stores, for "
+                'example stores = { nas = "/mnt/nas/blixard" }, and restart the node',
                 field="store",
             )
         if not name and len(self.paths) > 1:
-            raise invalid("store", f"missing: one of {known}")
+            raise invalid("store", f"missing: specify one of {known}")
         if name and name not in self.paths:
             message = f"the node has no backup store {shown(name)} (stores: {known})"
             raise BlixardError(Code.NOT_FOUND, message, field="store")
@@ -92,7 +92,7 @@ class Stores:
         if any(visit.hangs and began_on == mounts for visit, began_on in visits.items()):
             raise silent(name, self.paths[name])
         if len(visits) >= VISITS_MAX:
-            message = f"{VISITS_MAX} calls are at work in backup store {name}: try again"
+            message = f"backup store {name} is already serving {VISITS_MAX} requests: try again"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=1.0)
         index = self._indexes / f"{hashlib.sha256(name.encode()).hexdigest()[:16]}.db"
         owner = hashlib.sha256(self._owner().encode()).hexdigest()[:8]
@@ -155,7 +155,7 @@ class Stores:
                     return freed
                 if left:  # two nodes that tried at the same moment have both backed off
                     await asyncio.sleep(random.uniform(0.1, 1.0))  # noqa: S311 - only jitter
-        return Freed(hindrance="another node is freeing room in the store: prune it again later")
+        return Freed(hindrance="another node is pruning the store: prune it again later")
 
 
 def _mounts_above(path: Path) -> list[str]:

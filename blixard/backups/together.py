@@ -45,4 +45,4 @@ async def each(
 
 
 def _begun(work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-    return spawn(work, name="a backup's disk", on_failure=lambda _: None)  # `each` raises it
+    return spawn(work, name="backup disk copy", on_failure=lambda _: None)  # `each` raises it

@@ -42,7 +42,7 @@ class Verifier:
             for description, content in body.contents()
             if sum(not self._is_whole(name) for name in content.lists.values())
         ]
-        return f"pieces of {' and '.join(damaged)} are missing or damaged" if damaged else ""
+        return f"chunks of {' and '.join(damaged)} are missing or damaged" if damaged else ""
 
     def _to_read(self, needs: list[bytes]) -> set[bytes]:
         return set(needs)

@@ -95,7 +95,7 @@ class Store:
     def tick(self) -> None:
         """Report progress. :raises BlixardError: if the visit has been abandoned."""
         if self.left:
-            raise BlixardError(Code.UNAVAILABLE, "the work was given up")
+            raise BlixardError(Code.UNAVAILABLE, "the job was abandoned")
         self.alive()
 
     def alive(self) -> None:
@@ -108,7 +108,9 @@ class Store:
         """Delete the index if the error indicates corruption; return whether it was deleted."""
         if type(error) is not sqlite3.DatabaseError or self.index_path is None:
             return False
-        _log.warning("a backup store's index is made anew", store=self.name, error=str(error))
+        _log.warning(
+            "rebuilding the corrupt index of a backup store", store=self.name, error=str(error)
+        )
         index.discard(self.index_path)
         return True
 
@@ -219,9 +221,9 @@ class Visit:
             again = store.discard_index(error)
             found = BlixardError(
                 Code.UNAVAILABLE if again else Code.RESOURCE_EXHAUSTED,
-                f"cannot keep the index of backup store {store.name} in "
+                f"cannot maintain the index of backup store {store.name} in "
                 f"{store.index_path or 'a temporary file'}: {error}"
-                + (": try again, which makes it anew" if again else ""),
+                + (": try again to rebuild the index" if again else ""),
             )
         else:
             return error
@@ -231,26 +233,27 @@ class Visit:
 
 def silent(name: str, path: Path | StorePath) -> BlixardError:
     """Return the error for a store that hangs."""
-    message = f"backup store {name} ({path}) does not answer: look at its mount, and its server"
+    message = f"backup store {name} ({path}) is not responding: check its mount and its server"
     return BlixardError(Code.FAILED_PRECONDITION, message, field="store")
 
 
 def _of_file_system(name: str, path: StorePath, error: OSError) -> BlixardError:
     if isinstance(error, Disconnected):
-        message = f"the IO process of backup store {name} ended during this work: try again"
+        message = f"the IO process of backup store {name} exited during this job: try again"
         return BlixardError(Code.UNAVAILABLE, message, retry_after=1.0)
     if error.errno in {errno.ENOSPC, errno.EDQUOT}:
-        message = f"backup store {name} ({path}) is full: delete backups, or give it more room"
+        message = f"backup store {name} ({path}) is full: delete backups, or add space"
         return BlixardError(Code.RESOURCE_EXHAUSTED, message, field="store")
     message = f"backup store {name}: {error.filename or path}: {error.strerror or error}"
     if error.errno == errno.EROFS:
         message += (
-            "; if it is not mounted so, the daemon's unit keeps it from writing there: sudo "
-            f"systemctl edit blixardd, and in [Service] ReadWritePaths=-{path}"
+            "; if the store is not mounted read-only, the daemon's systemd unit prevents writing "
+            "there: run sudo systemctl edit blixardd, and under [Service] add "
+            f"ReadWritePaths=-{path}"
         )
     elif error.errno in {errno.EACCES, errno.EPERM}:
         message += (
-            "; the daemon works as root with the group blixard. On NFS with root_squash, give the "
+            "; the daemon runs as root with the group blixard. On NFS with root_squash, give the "
             "directory to the user that root is mapped to (usually nobody), or export it with "
             "no_root_squash. On FUSE, mount with --allow-other (rclone) or -o allow_other (sshfs)"
         )

@@ -53,7 +53,7 @@ def parse(text: str) -> Address:
     """
     first, *more = parse_all(text)
     if more:
-        raise invalid("endpoint", f"one is wanted here, not {1 + len(more)}")
+        raise invalid("endpoint", f"expected one endpoint, got {1 + len(more)}")
     return first
 
 
@@ -97,7 +97,7 @@ def tls_context(credentials: Credentials) -> ssl.SSLContext:
     """
     try:
         if credentials.ca_file and Path(credentials.ca_file).stat().st_size > CA_BYTES_MAX:
-            raise invalid("ca_file", f"{credentials.ca_file}: too large for certificates")
+            raise invalid("ca_file", f"{credentials.ca_file}: too large for a certificate file")
         context = ssl.create_default_context(cafile=credentials.ca_file or None)
     except (OSError, ssl.SSLError) as error:
         raise _no_ca(credentials.ca_file, error) from error
@@ -117,7 +117,7 @@ def read_ca(credentials: Credentials) -> bytes:
     :raises BlixardError: INVALID_ARGUMENT if there is no usable CA certificate.
     """
     if not credentials.ca_file:
-        raise invalid("ca_file", "this address wants the cluster's CA certificate")
+        raise invalid("ca_file", "this address requires the cluster's CA certificate")
     tls_context(credentials)
     return Path(credentials.ca_file).read_bytes()
 

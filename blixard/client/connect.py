@@ -19,7 +19,7 @@ def open_wire(address: Address, credentials: Credentials) -> Endpoint:
     validate.caller(credentials.caller)
     certified = credentials.cert_file and address.scheme in {"https", "quic"}
     if address.is_tls and not credentials.token and not certified:
-        raise invalid("token", f"{address} wants an API token")
+        raise invalid("token", f"{address} requires an API token")
     return _WIRES[address.scheme](address, credentials)
 
 
@@ -30,9 +30,9 @@ def check_searches(addresses: Iterable[Address], credentials: Credentials) -> No
     """
     for address in addresses:
         if address.is_search and not (credentials.token or credentials.cert_file):
-            raise invalid("token", f"{address} wants an API token")
+            raise invalid("token", f"{address} requires an API token")
         if address.is_search and not credentials.ca_file:
-            raise invalid("ca_file", f"{address} wants the cluster's CA certificate")
+            raise invalid("ca_file", f"{address} requires the cluster's CA certificate")
 
 
 def _http(address: Address, credentials: Credentials) -> Endpoint:

@@ -25,7 +25,7 @@ DEPTH_MAX = 100
 """Maximum directory depth of a path from a guest."""
 
 _MODE_MASK = 0o777  # never copy the set-user-ID, set-group-ID or sticky bit
-_SPECIAL = "is no file, directory or link"
+_SPECIAL = "is not a regular file, directory or link"
 _Parts = tuple[str, ...]
 
 
@@ -111,7 +111,7 @@ def unpack(archive: Path, place: Path, target: Path) -> DirectoryCopy:
         for source, destination in moves:
             source.replace(destination)
     except (tarfile.TarError, ValueError, OverflowError, RecursionError) as error:
-        raise _hostile(f"is no archive that can be read ({_shown(str(error))})") from error
+        raise _hostile(f"is not a readable archive ({_shown(str(error))})") from error
     except OSError as error:
         what = _shown(str(error.filename or target).replace(str(new), str(target)))
         raise invalid("path", f"cannot write {what}: {error.strerror}") from error
@@ -145,10 +145,10 @@ class _Unpacking:
             self._directory(parts, mode)
             return
         if not parts or parts in self._files or parts in self._links or parts in self._directories:
-            raise _hostile(f"has {shown} twice")
+            raise _hostile(f"contains {shown} twice")
         self._directory(parts[:-1], 0o777)
         if member.issparse():  # never requested, and the holes could be of any size
-            raise _hostile(f"has {shown} as a sparse file")
+            raise _hostile(f"contains {shown} as a sparse file")
         if member.isreg():
             self._write(member, path, mode)
             self._files.add(parts)
@@ -159,7 +159,7 @@ class _Unpacking:
             self._links[parts] = member.linkname
         elif member.issym() or member.islnk():
             to = _shown(member.linkname)
-            self._left_out.append(f"{shown} is a link to {to}, which may lie outside the directory")
+            self._left_out.append(f"{shown} is a link to {to}, which may be outside the directory")
         else:
             self._left_out.append(f"{shown} {_SPECIAL}")
 
@@ -167,7 +167,9 @@ class _Unpacking:
         if parts in self._directories:
             return
         if parts in self._files or parts in self._links:
-            raise _hostile(f"has files below {_shown('/'.join(parts))}, which is no directory")
+            raise _hostile(
+                f"contains files below {_shown('/'.join(parts))}, which is not a directory"
+            )
         if parts:
             self._directory(parts[:-1], 0o777)
         self._root.joinpath(*parts).mkdir(mode | stat.S_IRWXU)
@@ -175,7 +177,7 @@ class _Unpacking:
 
     def _write(self, member: tarfile.TarInfo, path: Path, mode: int) -> None:
         source = self._tar.extractfile(member)
-        assert source is not None, "it is a regular file"
+        assert source is not None, "a regular file has content"
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
         with os.fdopen(fd, "wb") as file:
             shutil.copyfileobj(source, file)
@@ -189,9 +191,9 @@ class _Unpacking:
 def _parts(name: str) -> _Parts:
     parts = tuple(part for part in name.split("/") if part not in {"", "."})
     if name.startswith("/") or ".." in parts:
-        raise _hostile(f"has the name {_shown(name)}, which leads out of the directory")
+        raise _hostile(f"contains the path {_shown(name)}, which leads outside the directory")
     if len(parts) > DEPTH_MAX:
-        raise _hostile(f"has a name that lies more than {DEPTH_MAX} directories deep")
+        raise _hostile(f"contains a path that is more than {DEPTH_MAX} directories deep")
     return parts
 
 
@@ -235,5 +237,5 @@ def _shown(name: str) -> str:
 
 def _hostile(problem: str) -> BlixardError:
     return BlixardError(
-        Code.FAILED_PRECONDITION, f"what the guest sent {problem}: nothing was copied"
+        Code.FAILED_PRECONDITION, f"the data from the guest {problem}: nothing was copied"
     )

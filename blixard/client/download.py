@@ -65,7 +65,8 @@ class FileTarget:
         if (found := self._sha256.hexdigest()) != sha256:
             raise BlixardError(
                 Code.INTERNAL,
-                f"what arrived has the SHA-256 {found}, what was sent {sha256}: {doubt}",
+                f"checksum mismatch: the received data has SHA-256 {found}, but the sender "
+                f"reported {sha256}: {doubt}",
             )
         try:
             os.ftruncate(self._fd, self.size)
@@ -89,7 +90,7 @@ class FileTarget:
             self._fd = -1
 
     def _exists(self) -> BlixardError:
-        return BlixardError(Code.ALREADY_EXISTS, f"{self._path} exists", field="path")
+        return BlixardError(Code.ALREADY_EXISTS, f"{self._path} already exists", field="path")
 
     def _failed(self, error: OSError) -> BlixardError:
         return invalid("path", f"cannot write {self._path}: {error.strerror}")

@@ -80,7 +80,7 @@ def read_all(text: str) -> tuple[Address, ...]:
     :raises AddressError: naming the invalid part.
     """
     if _PASSWORD.search(text):
-        raise AddressError("a password has no place in an address")
+        raise AddressError("an address must not contain a password")
     found = [read(part.strip()) for part in text.split(",")]
     return tuple(dict.fromkeys(found))
 
@@ -106,13 +106,13 @@ def read(text: str) -> Address:
     if scheme in DEFAULT_PORTS:
         return _listener(scheme, rest, text)
     if scheme == "http":
-        raise AddressError(f"{_shown(text)} would show the token to the network: use https://")
+        raise AddressError(f"{_shown(text)} would send the token unencrypted: use https://")
     raise AddressError(f"{_shown(text)} has an unknown scheme, {scheme!r}: use {FORMS}")
 
 
 def _socket(scheme: str, path: str, text: str) -> Address:
     if not path.startswith("/"):
-        raise AddressError(f"{_shown(text)}: a socket's path is absolute: {scheme}:///PATH")
+        raise AddressError(f"{_shown(text)}: a socket path must be absolute: {scheme}:///PATH")
     return Address(scheme, path=_path(path, text))
 
 
@@ -120,7 +120,7 @@ def _far_socket(rest: str, text: str) -> Address:
     place, slash, path = rest.partition("/")
     user, at, place = place.rpartition("@")
     if at and not _USER.fullmatch(user):
-        raise AddressError(f"{_shown(text)}: what stands before the @ is no user's name")
+        raise AddressError(f"{_shown(text)}: the part before the @ is not a valid user name")
     host, port = _host_and_port(place, text)
     socket = _path(slash + path, text) if path else DEFAULT_SOCKET
     return Address("ssh", path=socket, host=host, port=port, user=user)
@@ -128,10 +128,12 @@ def _far_socket(rest: str, text: str) -> Address:
 
 def _listener(scheme: str, rest: str, text: str) -> Address:
     if "@" in rest:
-        raise AddressError(f"{_shown(text)} names a user, which only ssh:// takes")
+        raise AddressError(f"{_shown(text)} contains a user name, which only ssh:// accepts")
     place, path = rest.partition("/")[::2]
     if path:
-        raise AddressError(f"{_shown(text)} has more than a host and a port: {'/' + path!r}")
+        raise AddressError(
+            f"{_shown(text)} must have only a host and a port, but has the path {'/' + path!r}"
+        )
     host, port = _host_and_port(place, text)
     return Address(scheme, host=host.lower(), port=port or DEFAULT_PORTS[scheme])
 
@@ -139,7 +141,10 @@ def _listener(scheme: str, rest: str, text: str) -> Address:
 def _search(scheme: str, name: str, text: str) -> Address:
     if scheme == "mdns":
         if name and not _CLUSTER.fullmatch(name):
-            raise AddressError(f"{_shown(text)}: {name!r} is no cluster's id; mdns: finds any")
+            raise AddressError(
+                f"{_shown(text)}: {name!r} is not a valid cluster ID; use mdns: without an ID to "
+                "find any cluster"
+            )
         return Address(scheme, path=name.lower())
     host, port = "", 0
     if name.startswith("//"):
@@ -147,7 +152,9 @@ def _search(scheme: str, name: str, text: str) -> Address:
         host, port = _host_and_port(place, text)
         port = port or DNS_PORT
     if not _HOST.fullmatch(name):
-        raise AddressError(f"{_shown(text)}: {name!r} is no name to look up, as in dns:example.org")
+        raise AddressError(
+            f"{_shown(text)}: {name!r} is not a valid DNS name: write it like dns:example.org"
+        )
     return Address(scheme, path=name.lower(), host=host, port=port)
 
 
@@ -166,21 +173,23 @@ def _host_and_port(place: str, text: str) -> tuple[str, int]:
     if place.startswith("["):
         host, closed, port = place[1:].partition("]")
         if not closed or not _IPV6.fullmatch(host) or port[:1] not in ("", ":"):
-            raise AddressError(f"{_shown(text)}: the brackets hold no IPv6 address")
+            raise AddressError(f"{_shown(text)}: the brackets do not contain a valid IPv6 address")
         return host, _port(port[1:], text) if port else 0
     host, colon, port = place.partition(":")
     if ":" in port:
-        raise AddressError(f"{_shown(text)}: this is no IPv6 address, as in [fd00::1]:8001")
+        raise AddressError(
+            f"{_shown(text)}: not a valid IPv6 address: write it like [fd00::1]:8001"
+        )
     if not host:
-        raise AddressError(f"{_shown(text)} names no host")
+        raise AddressError(f"{_shown(text)} has no host")
     if not _HOST.fullmatch(host):
-        raise AddressError(f"{_shown(text)}: {host!r} is no host's name")
+        raise AddressError(f"{_shown(text)}: {host!r} is not a valid host name")
     return host, _port(port, text) if colon else 0
 
 
 def _port(port: str, text: str) -> int:
     if not re.fullmatch("[0-9]{1,5}", port) or not 0 < int(port) < 65536:
-        raise AddressError(f"{_shown(text)}: the port {port!r} is none from 1 to 65535")
+        raise AddressError(f"{_shown(text)}: the port {port!r} is not a number from 1 to 65535")
     return int(port)
 
 

@@ -28,7 +28,7 @@ async def receive(
     """
     first = await anext(items, None)
     if first is None:
-        raise BlixardError(Code.INTERNAL, "the daemon sent nothing of the file")
+        raise BlixardError(Code.INTERNAL, "the daemon sent no data for the file")
     mode = first.mode & _MODE_MASK
     target = await in_thread(
         lambda: FileTarget(path, overwrite=overwrite, mode=mode), undo=FileTarget.discard
@@ -43,7 +43,7 @@ async def receive(
             if progress is not None:
                 progress(target.size, first.size_bytes)
         if last is None or target.size != first.size_bytes:
-            raise BlixardError(Code.INTERNAL, "the daemon sent less of the file than there is")
+            raise BlixardError(Code.INTERNAL, "the daemon sent only part of the file")
         sha256 = last.sha256
         await in_thread(lambda: target.finish(sha256, doubt="copy it again"))
     finally:

@@ -117,7 +117,7 @@ def _head_of_export(members: Mapping[str, Slice]) -> Body | None:
     disk, sums = members[name], members[vm_archive.SUMS].read(0, vm_archive.SUMS_MAX)
     expected = vm_archive.read_sums(sums).get(name)
     if expected and _digests(disk, {"sha256"}).get("sha256") != expected:
-        raise vm_archive.refused(f"is damaged: {name} has another SHA-256 than SHA256SUMS says")
+        raise vm_archive.refused(f"is damaged: the SHA-256 of {name} does not match SHA256SUMS")
     return Packing([Slice(disk.path, 0, disk.offset)], None)
 
 
@@ -147,10 +147,12 @@ def _in_archive(
     for part in machine.parts:
         name = next((name for name in part.file_names if name in by_name), None)
         if name is None:
-            why = f"{path} lacks {words(part.file_name)}, the file of disk {part.label}"
-            raise invalid("path", f"{why}: is it cut short?")
+            why = f"{path} does not contain {words(part.file_name)}, the file of disk {part.label}"
+            raise invalid("path", f"{why}: the archive may be truncated")
         if sum(base_name(other) == name for other in members) > 1:
-            raise invalid("path", f"{path} has several files named {words(name)}: keep one")
+            raise invalid(
+                "path", f"{path} contains several files named {words(name)}: keep only one"
+            )
         parts[part] = by_name[name]
     manifest = next(map(_small, _named(members, ".mf")), None)
     return _Source(machine, description, manifest, parts, by_name)
@@ -198,7 +200,7 @@ def _beside(
     """Find the files of a VM's parts. Disks are required; UEFI variables and TPM state are not."""
     labels = [part.label for part in machine.parts]
     for label in files.keys() - set(labels):
-        raise invalid("files", f"the machine has no {words(label)}, but {', '.join(labels)}")
+        raise invalid("files", f"the VM has no {words(label)}; it has {', '.join(labels)}")
     places = list(dict.fromkeys((path.parent, *directories)))
     found: dict[Part, Slice] = {}
     owners: dict[Path, Part] = {}
@@ -209,14 +211,14 @@ def _beside(
                 raise invalid(
                     "path",
                     f"{words(part.file_name)}, the file of disk {part.label}, is not in "
-                    f"{', '.join(map(str, places))}: name its directory (--disks DIR), or the "
+                    f"{', '.join(map(str, places))}: give its directory (--disks DIR), or the "
                     f"file itself (--file {part.label}=PATH)",
                 )
             continue
         if (other := owners.setdefault(file.resolve(), part)) is not part:
             raise invalid(
                 "path",
-                f"{other.label} and {part.label} would both be {file}: name the file of each "
+                f"{other.label} and {part.label} both resolve to {file}: give the file of each "
                 f"(--file {part.label}=PATH)",
             )
         found[part] = whole_file(file)
@@ -237,8 +239,8 @@ def _look_for(part: Part, places: Sequence[Path], number: str) -> Path | None:
     if len(matches) > 1:
         raise invalid(
             "path",
-            f"{part.label} may be {' or '.join(map(str, matches.values()))}: say which "
-            f"(--file {part.label}=PATH)",
+            f"{part.label} could be {' or '.join(map(str, matches.values()))}: choose one (--file "
+            f"{part.label}=PATH)",
         )
     return next(iter(matches.values()), None)
 

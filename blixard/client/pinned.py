@@ -29,8 +29,8 @@ async def open_pinned(host: str, port: int, *, pins: Callable[[str], bool], toke
     if not found:
         raise BlixardError(
             Code.UNAUTHENTICATED,
-            f"{host}:{port} is not of the cluster that the token is for, or somebody sits in "
-            "between: the token was not sent",
+            f"{host}:{port} does not belong to the token's cluster, or the connection is being "
+            "intercepted: the token was not sent",
         )
     ca = ssl.DER_cert_to_PEM_cert(found[0])
     if protocol == "h2":

@@ -42,7 +42,10 @@ class QuicCaller(QuicClient):
 
 def _shown(credentials: Credentials) -> NodeCredentials:
     if not credentials.cert_file:
-        raise invalid("cert_file", "quic:// wants a certificate: blixard cert create makes one")
+        raise invalid(
+            "cert_file",
+            "quic:// requires a client certificate: create one with blixard cert create",
+        )
     ca = read_ca(credentials)  # validates both files
     own = Path(credentials.cert_file).read_bytes()
     return NodeCredentials(

@@ -40,7 +40,7 @@ class Slice(NamedTuple):
         except OSError as error:
             raise _unreadable(self.path, error) from error
         if len(data) < count:
-            raise _unusable(f"{self.path} is cut short, or shrank while it was read")
+            raise _unusable(f"{self.path} is truncated, or shrank while it was read")
         return data
 
     def check_unchanged(self) -> None:
@@ -55,11 +55,11 @@ class Slice(NamedTuple):
         try:
             if _is_in_use(self.path):
                 raise _unusable(
-                    f"{self.path} is in use: shut its machine down first, or close the program "
-                    "that has it open for writing or mounted"
+                    f"{self.path} is in use: shut down its VM first, or close the program that "
+                    "has it mounted or open for writing"
                 )
             if self.path.stat().st_mtime_ns != self.modified_ns:
-                raise _unusable(f"{self.path} was written while it was read: shut its machine down")
+                raise _unusable(f"{self.path} was modified while it was read: shut down its VM")
         except OSError as error:
             raise _unreadable(self.path, error) from error
 

@@ -132,7 +132,8 @@ class StreamBody:
         if self._done:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                "the upload was interrupted, and a pipe cannot be read twice: begin it anew",
+                "the upload was interrupted, and a pipe cannot be read twice: start the upload "
+                "again",
             )
         while (chunk := await in_thread(self._read)) != b"":
             if chunk is not None:

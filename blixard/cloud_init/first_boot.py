@@ -53,7 +53,9 @@ def package_names(texts: Iterable[str]) -> list[str]:
     names = [name for text in texts for name in re.split(r"[\s,]+", text) if name]
     for name in names:
         if not _PACKAGE.fullmatch(name):
-            raise FirstBootError(f"{name[:60]!r} is not a package's name: write nginx,curl")
+            raise FirstBootError(
+                f"{name[:60]!r} is not a valid package name: write a list like nginx,curl"
+            )
     return names
 
 
@@ -73,8 +75,9 @@ def user_data(own: str, keys: Sequence[str], password_hash: str, packages: Seque
         return config
     if not is_mime(own) and not kind_of(own):
         raise FirstBootError(
-            "keys, a password and packages are for cloud-init, which would ignore this user-data: "
-            f"begin it with {HEADER} or #!, or put them into it"
+            "keys, a password and packages require cloud-init, which would ignore this "
+            f"user-data: begin the user-data with {HEADER} or #!, or add them to the user-data "
+            "yourself"
         )
     boundary = "blixard-" + hashlib.sha256(own.encode()).hexdigest()[:16]
     parts = (

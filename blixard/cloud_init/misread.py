@@ -28,14 +28,17 @@ def lookalikes(top: yaml.Node | None) -> Iterator[str]:
         odd = found and (found["first"] or found["second"] or found["last"])
         # Inside quotes, visible characters are assumed to be intentional.
         if odd and (not node.style or odd in INVISIBLE):
-            yield f"line {line(node)}: it has {lookalike(odd)}; to YAML this is a letter"
+            yield (
+                f"line {line(node)}: contains {lookalike(odd)}; YAML treats it as an ordinary "
+                "character"
+            )
 
 
 def capitals(keys: Iterable[yaml.Node], known: Collection[str]) -> Iterator[str]:
     """Report keys that cloud-init recognizes only in lower case."""
     for key in distinct(keys):
         if key.value not in known and key.value.lower() in known:
-            yield f"line {line(key)}: cloud-init knows {key.value.lower()} in lower case alone"
+            yield f"line {line(key)}: cloud-init recognizes {key.value.lower()} only in lower case"
 
 
 def twice(top: yaml.Node | None, known: Collection[str]) -> Iterator[str]:
@@ -48,8 +51,8 @@ def twice(top: yaml.Node | None, known: Collection[str]) -> Iterator[str]:
         for key, _ in entries(node):
             if (key.tag, key.value) in lines and not key.tag.endswith(":merge"):
                 yield (
-                    f"line {line(key)}: {key.value if key.value in known else 'a key'} is there "
-                    f"again, and replaces that of line {lines[key.tag, key.value]}"
+                    f"line {line(key)}: {key.value if key.value in known else 'a key'} is a "
+                    f"duplicate, and replaces the value on line {lines[key.tag, key.value]}"
                 )
             lines[key.tag, key.value] = line(key)
 

@@ -18,7 +18,7 @@ from blixard.model import spelling
 from blixard.model.saved_text import unmarked, with_line_feeds
 
 _INTERFACES = re.compile(r"^[ \t]*(auto|allow-hotplug|iface|source)[ \t]+\S", re.MULTILINE)
-_WANTED = "cloud-init wants YAML of version 1 or 2 here, and ignores all of it"
+_WANTED = "cloud-init expects network-config YAML of version 1 or 2, and ignores this configuration"
 _METRIC = 100
 _MAC_KEYS = ("macaddress", "mac_address")
 _KEYS = (
@@ -38,7 +38,7 @@ def problems(text: str) -> tuple[str, ...]:
     try:
         top = root(text)
     except NoYaml as error:
-        return _interfaces(text) or (f"{error}; cloud-init ignores all of it",)
+        return _interfaces(text) or (f"{error}; cloud-init ignores this configuration",)
     if top is None:
         return ()
     odd = (*misread.lookalikes(top), *_misspelled(top), *misread.twice(top, _KEYS))
@@ -53,13 +53,13 @@ def _ignored(text: str, top: yaml.Node) -> tuple[str, ...]:
         return ()
     version = value(config, "version")
     if version is None:
-        return (f"line {line(config)}: its version is missing; {_WANTED}",)
+        return (f"line {line(config)}: the version is missing; {_WANTED}",)
     if not (_is(version, "1") or _is(version, "2")):
         return (f"line {line(version)}: {_WANTED}",)
     if not version.tag.endswith(":int"):
-        return (f"line {line(version)}: the version stands in quotes; {_WANTED}",)
+        return (f"line {line(version)}: the version must not be quoted; {_WANTED}",)
     if _is(version, "1") and not isinstance(value(config, "config"), yaml.SequenceNode):
-        return (f"line {line(config)}: version 1 has a list under config; {_WANTED}",)
+        return (f"line {line(config)}: version 1 requires a list under config; {_WANTED}",)
     return ()
 
 
@@ -72,7 +72,7 @@ def _misspelled(top: yaml.Node) -> Iterator[str]:
         # YAML 1.1 parses colon-separated numbers below 60 as a base-60 integer.
         if mac.tag.endswith(":int") or spelling.mac(mac.value) != mac.value:
             yield (
-                f"line {line(mac)}: cloud-init wants a MAC address in quotes, in lower case and "
+                f"line {line(mac)}: cloud-init expects a MAC address in quotes, in lower case and "
                 f'with colons: "{spelling.mac(mac.value)[:17]}"'
             )
 
@@ -82,7 +82,7 @@ def _interfaces(text: str) -> tuple[str, ...]:
     if found is None:
         return ()
     number = text.count("\n", 0, found.start()) + 1
-    return (f"line {number}: it has the form of /etc/network/interfaces; {_WANTED}",)
+    return (f"line {number}: this is the format of /etc/network/interfaces; {_WANTED}",)
 
 
 def _is(node: yaml.Node | None, text: str) -> bool:

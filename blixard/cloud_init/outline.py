@@ -13,15 +13,19 @@ from blixard.model.saved_text import DASHES, INVISIBLE, SPACES, lookalike
 N = TypeVar("N", bound=yaml.Node | None)
 
 _Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # the C loader is thirty times faster
-_DEEP = "too many levels"
+_DEEP = "nested too deeply"
 # Lookalike characters in an indent, in place of an item's dash, or after a dash or a key's colon.
 _ODD = re.compile(rf" *(?:(?:- +)?[\w-]+:|-)?([{SPACES}{INVISIBLE}]|[{DASHES}](?= ))")
 _PLAIN = {
-    "found character that cannot start any token": "a character that can begin nothing in YAML",
-    "could not find expected ':'": "a key without its colon",
-    "mapping values are not allowed in this context": "a colon too many: quote the text",
-    "did not find expected key": "an entry that does not fit the ones before: look at its indent",
-    "did not find expected '-' indicator": "an entry without the dash that the others have",
+    "found character that cannot start any token": (
+        "a character that cannot start a YAML key or value"
+    ),
+    "could not find expected ':'": "missing colon after a key",
+    "mapping values are not allowed in this context": "unexpected colon: quote the value",
+    "did not find expected key": (
+        "an entry is not aligned with the previous entries: check its indentation"
+    ),
+    "did not find expected '-' indicator": "a list entry is missing its dash",
 }
 _OPEN = {
     "did not find expected ',' or ']'": "bracket [",
@@ -91,11 +95,11 @@ def _check_values(top: yaml.Node | None) -> None:
             continue
         seen.add(id(node))
         if node.tag.startswith("!"):
-            raise NoYaml(line(node), "a word with a ! before it, which only other programs know")
+            raise NoYaml(line(node), "unsupported YAML tag (a word that starts with !)")
         if isinstance(node, yaml.MappingNode):
             for key, child in node.value:
                 if not isinstance(key, yaml.ScalarNode):
-                    raise NoYaml(line(key), "a bracket that a quote is missing around")
+                    raise NoYaml(line(key), "a value with brackets must be quoted")
                 left += (key, child)
         elif isinstance(node, yaml.SequenceNode):
             left += node.value
@@ -107,15 +111,15 @@ def _explained(text: str, error: yaml.MarkedYAMLError) -> NoYaml:
     lines = text.split("\n")
     written = lines[min(at, len(lines) - 1)]
     if "\t" in written[: len(written) - len(written.lstrip())]:
-        return NoYaml(at + 1, "a tab in its indent: YAML wants spaces there")
+        return NoYaml(at + 1, "a tab in the indentation: YAML requires spaces")
     # A lookalike character often causes a parser error only several lines later.
     for number, earlier in enumerate(lines[: at + 1], 1):
         if odd := _ODD.match(earlier):
-            return NoYaml(number, f"it has {lookalike(odd[1])}")
-    problem = str(error.problem or "it is no YAML")
+            return NoYaml(number, f"contains {lookalike(odd[1])}")
+    problem = str(error.problem or "invalid YAML")
     if problem in _OPEN and error.context_mark is not None:
         began = error.context_mark.line + 1
-        return NoYaml(at + 1, f"the {_OPEN[problem]} of line {began} is not closed")
+        return NoYaml(at + 1, f"the {_OPEN[problem]} opened on line {began} is not closed")
     if "nesting" in problem:
         problem = _DEEP
     return NoYaml(at + 1, _PLAIN.get(problem, problem))

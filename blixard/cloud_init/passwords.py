@@ -39,19 +39,21 @@ def hashed(password: str, vm: str) -> str:
         return password
     if _OTHER.fullmatch(password):
         raise PasswordError(
-            "this looks like a hash that is cut, or that cloud-init would take for the password "
-            "itself: give the password, or what 'openssl passwd -6' makes of it"
+            "this looks like a truncated hash, or a hash that cloud-init would treat as the "
+            "password itself: give the password, or its hash from 'openssl passwd -6'"
         )
     if not password:
-        raise PasswordError("it is empty")
+        raise PasswordError("the password is empty")
     if re.search(r"[\x00-\x1f\x7f]", password):
-        raise PasswordError("it has a line break or another control character")
+        raise PasswordError("the password contains a line break or another control character")
     try:
         secret = password.encode()
     except UnicodeEncodeError:
-        raise PasswordError("it has bytes that are no text in this terminal's encoding") from None
+        raise PasswordError(
+            "the password contains bytes that are invalid in this terminal's encoding"
+        ) from None
     if len(secret) > BYTES_MAX:
-        raise PasswordError(f"it is too long: at most {BYTES_MAX} bytes")
+        raise PasswordError(f"the password is too long: at most {BYTES_MAX} bytes")
     name = f"blixard vm {vm}".encode(errors="replace")
     return sha512_crypt(secret, _written(sha512(name).digest())[:16], ROUNDS)
 

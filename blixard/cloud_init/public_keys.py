@@ -58,7 +58,7 @@ def read(text: str) -> list[str]:
     """
     if _PRIVATE.search(text):
         raise PublicKeyError(
-            "this is a private key, which stays with you: give the public one, the file with .pub"
+            "this is a private key, which must not be shared: give the public key, in the .pub file"
         )
     keys = []
     trimmed = "\n".join(line.rstrip() for line in with_line_feeds(text).split("\n"))
@@ -67,7 +67,7 @@ def read(text: str) -> list[str]:
         if written and not written.startswith("#"):
             keys.append(_key(written, number))
     if not keys:
-        raise PublicKeyError("there is no key in it")
+        raise PublicKeyError("no public key found")
     return keys
 
 
@@ -75,12 +75,13 @@ def _key(line: str, number: int) -> str:
     found = _LINE.fullmatch(line)
     if found is None or (found["options"] and not _OPTION.match(found["options"])):
         raise PublicKeyError(
-            f"line {number} is no public key: one is a single line like 'ssh-ed25519 AAAA... name'"
+            f"line {number} is not a public key: expected a single line like 'ssh-ed25519 AAAA... "
+            "name'"
         )
     fields = _fields(found["key"])
     if fields[:1] != [found["kind"].encode()] or len(fields) != _FIELDS[found["kind"]]:
         raise PublicKeyError(
-            f"line {number}: the key is cut or damaged: copy it again, as one line"
+            f"line {number}: the key is truncated or damaged: copy it again, as one line"
         )
     comment = "".join(char if char.isprintable() else " " for char in found["comment"] or "")
     return " ".join(filter(None, (found["options"], found["kind"], found["key"], comment)))

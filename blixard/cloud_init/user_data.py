@@ -61,9 +61,9 @@ def _of_one(text: str) -> tuple[str, ...]:
     if kind in {HEADER, ARCHIVE}:
         return _judged(with_line_feeds(text), kind)
     if kind == "#!" and not text.startswith(kind):
-        return ("line 1: a script does not run unless #! is its very beginning",)
+        return ("line 1: a script runs only if #! are its first two characters",)
     if kind == "#!" and re.match(r"[^\r\n]*\r[^\n]", text):
-        return ("line 1: it ends with a carriage return alone: save it with line ends of Unix",)
+        return ("line 1: ends with a bare carriage return: save the file with Unix line endings",)
     return ()
 
 
@@ -109,15 +109,15 @@ def _overruled(own: str, options: str) -> Iterator[str]:
     if value(wanted, "password"):
         changes = value(top, "chpasswd")
         if other := value(top, "password") or value(changes, "users") or value(changes, "list"):
-            yield f"line {line(other)}: this sets passwords, so the option's password is not used"
+            yield f"line {line(other)}: this sets passwords, so the password option is ignored"
     users = value(top, "users")
     if not isinstance(users, yaml.SequenceNode) or value(top, "user"):
         return
     for_default = value(wanted, "password") or value(wanted, "ssh_authorized_keys")
     if for_default and not any(user.value == "default" for user in items(users)):
         yield (
-            f"line {line(users)}: keys and password of the options are for the image's default "
-            "user, who is not made: add '- default' to users"
+            f"line {line(users)}: the key and password options apply to the image's default user, "
+            "which is not created: add '- default' to users"
         )
 
 
@@ -127,19 +127,22 @@ def _without_header(text: str) -> tuple[str, ...]:
     if found is None:
         return ()
     number = text.count("\n", 0, found.start()) + 1 if meant else 1
-    return (f"line {number}: cloud-init ignores all of it unless its first line is {HEADER}",)
+    return (f"line {number}: cloud-init ignores this user-data unless its first line is {HEADER}",)
 
 
 def _judged(text: str, kind: str) -> tuple[str, ...]:
     try:
         top = root(text)
     except NoYaml as error:
-        return (f"{error}; cloud-init ignores all of it",)
+        return (f"{error}; cloud-init ignores this user-data",)
     wanted = yaml.SequenceNode if kind == ARCHIVE else yaml.MappingNode
     odd = tuple(misread.lookalikes(top))
     if top is not None and not isinstance(top, wanted):
-        what = "a list" if kind == ARCHIVE else "keys with values"
-        return (f"line {line(top)}: {what} must follow {kind}; cloud-init ignores all of it", *odd)
+        what = "a list" if kind == ARCHIVE else "a mapping of keys to values"
+        return (
+            f"line {line(top)}: {what} must follow {kind}; cloud-init ignores this user-data",
+            *odd,
+        )
     known = {*_AT_TOP, *chain(*_OF_ITEMS.values())}
     return (*odd, *_capitals(top), *misread.twice(top, known))
 

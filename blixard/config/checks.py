@@ -28,7 +28,7 @@ def clashes(settings: Settings) -> Iterator[Clash]:
     if not FORMS["name"].accepts(settings.node.name):
         yield Clash(
             ("node.name",),
-            f"the host's name gives {show(settings.node.name)}, which cannot name a node "
+            f"the host name yields {show(settings.node.name)}, which is not a valid node name "
             f"({FORMS['name'].expected}): set node.name",
         )
     grpc, http = settings.transport.grpc, settings.transport.http
@@ -46,18 +46,18 @@ def clashes(settings: Settings) -> Iterator[Clash]:
         if _same_port(address, taken):
             yield Clash(
                 (key, other),
-                f"{show(address)} and {other} {show(taken)} are one listener: give them different "
-                "ports",
+                f"{show(address)} conflicts with {other} {show(taken)}: give them different ports",
             )
     if settings.cluster.join and not settings.cluster.join_token_file:
         yield Clash(
             ("cluster.join", "cluster.join_token_file"),
-            "joining wants an enrolment token: set cluster.join_token_file",
+            "joining requires an enrolment token: set cluster.join_token_file",
         )
     if settings.transport.mode == "iroh" and not settings.transport.iroh.enabled:
         yield Clash(
             ("transport.mode", "transport.iroh.enabled"),
-            '"iroh" with transport.iroh.enabled = false leaves no transport: change one of them',
+            '"iroh" with transport.iroh.enabled = false disables all transports: change one of '
+            "the two settings",
         )
     yield from _etcd_clashes(settings)
     if grpc.unix_socket == http.unix_socket:
@@ -70,7 +70,7 @@ def clashes(settings: Settings) -> Iterator[Clash]:
         if length > SOCKET_PATH_BYTES_MAX:
             yield Clash(
                 (f"transport.{wire}.unix_socket", "node.run_dir"),
-                f"the path {show(path)} has {length} bytes; a socket's path has at most "
+                f"the path {show(path)} is {length} bytes long; the limit for a socket path is "
                 f"{SOCKET_PATH_BYTES_MAX}",
             )
 
@@ -81,14 +81,14 @@ def _etcd_clashes(settings: Settings) -> Iterator[Clash]:
     if not etcd.endpoints:
         yield Clash(
             ("consensus.etcd.endpoints",),
-            "names no etcd: give a URL, or leave the default",
+            "must not be empty: give an etcd URL, or keep the default",
         )
     for first, second in (("cert_file", "key_file"), ("user", "password_file")):
         if bool(getattr(etcd, first)) != bool(getattr(etcd, second)):
             set_, missing = (first, second) if getattr(etcd, first) else (second, first)
             yield Clash(
                 (f"consensus.etcd.{set_}", f"consensus.etcd.{missing}"),
-                f"is of no use without consensus.etcd.{missing}: set both, or neither",
+                f"requires consensus.etcd.{missing}: set both, or neither",
             )
 
 
@@ -108,7 +108,7 @@ class NotYet:
 
 NOT_YET: Mapping[str, NotYet] = {
     "transport.iroh.home_relay": NotYet(
-        bool, "relays are not in this version; nodes have to reach each other directly"
+        bool, "relays are not supported in this version; nodes must reach each other directly"
     ),
 }
 

@@ -66,11 +66,11 @@ def parse_bind_address(text: str) -> tuple[str, int]:
     """
     host, colon, port = text.rpartition(":")
     if not colon or re.fullmatch(r"[0-9]{1,5}", port) is None or int(port) > _MAX_PORT:
-        raise ValueError("no port from 0 to 65535")
+        raise ValueError("expected a port from 0 to 65535")
     if host.startswith("[") and host.endswith("]"):
         return str(ipaddress.IPv6Address(host[1:-1])), int(port)
     if not is_host(host) or ":" in host:
-        raise ValueError("no host name, IPv4 address or IPv6 address in brackets")
+        raise ValueError("expected a host name, an IPv4 address or an IPv6 address in brackets")
     return host, int(port)
 
 
@@ -172,7 +172,7 @@ _PATH = Form(_is_path, 'an absolute path without ".."')
 _URL = Form(_is_web_url, "an http or https URL")
 
 _ADDRESS = Form(
-    _is_address, "host:port that others can connect to, with IPv6 in brackets and no port 0"
+    _is_address, "a connectable host:port, with IPv6 in brackets and a port other than 0"
 )
 
 FORMS = {
@@ -185,7 +185,8 @@ FORMS = {
     ),
     "etcd": Form(
         _is_etcd_url,
-        "a URL like https://HOST:2379; http is for an etcd on this host, at 127.0.0.1 or localhost",
+        "a URL like https://HOST:2379; http is allowed only for an etcd on this host, at "
+        "127.0.0.1 or localhost",
     ),
     "group": Form(lambda text: _GROUP.fullmatch(text) is not None, "the name of a Unix group"),
     "host": Form(is_host, "a DNS name or an IP address"),

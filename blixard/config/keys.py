@@ -74,7 +74,7 @@ class Key:
 def _keys(struct: type[msgspec.Struct], prefix: tuple[str, ...]) -> Iterator[Key]:
     info = inspect.type_info(struct)
     if not isinstance(info, inspect.StructType):
-        raise TypeError(f"{struct} is no group of settings")
+        raise TypeError(f"{struct} is not a settings group")
     for field in info.fields:
         path = (*prefix, field.name)
         if isinstance(field.type, inspect.StructType):
@@ -82,7 +82,7 @@ def _keys(struct: type[msgspec.Struct], prefix: tuple[str, ...]) -> Iterator[Key
         elif isinstance(field.type, inspect.Metadata):
             yield _key(path, field, field.type)
         else:
-            raise TypeError(f"{path} carries no description")
+            raise TypeError(f"{path} has no description")
 
 
 def _key(path: tuple[str, ...], field: inspect.Field, meta: inspect.Metadata) -> Key:

@@ -135,7 +135,10 @@ def _cause(text: str, line: str, column: str) -> str:
     if odd := lookalike(written[int(column) - 1 : int(column)]):
         return f"; this is {odd}"
     if _UNQUOTED.fullmatch(written):
-        return "; a text, a size and a duration stand in quotes, true and false in lower case"
+        return (
+            "; strings, sizes and durations must be quoted, and true and false must be in lower "
+            "case"
+        )
     return ""
 
 
@@ -154,7 +157,7 @@ def from_environment(env: Mapping[str, str]) -> Layer:
         layer.put(name, parse_text(KEYS[name], env[variable]), source)
         if earlier is not None and earlier.value != layer.values[name].value:
             layer.bad.add(name)
-            layer.problems.append(f"{source}: {name}: {earlier.source} says something else")
+            layer.problems.append(f"{source}: {name}: conflicts with {earlier.source}")
     return layer
 
 
@@ -177,7 +180,7 @@ def from_flags(flags: Mapping[str, str]) -> Layer:
             path = tuple(name.split("."))
             table = KEYS.get(".".join(path[:-1]))
             hint = (
-                f"a table is set whole: {table.name}=key=value,key=value"
+                f"set the complete table at once: {table.name}=key=value,key=value"
                 if table is not None and table.kind in {Kind.TABLE, Kind.NETWORKS}
                 else unknown(path)
             )

@@ -84,8 +84,9 @@ def load(
         if name in NOT_YET and NOT_YET[name].asks(setting.value)
     ]
     warnings += [
-        f"{setting.source}: {name} = {show(setting.value)} is {show(RENAMED[name, setting.value])} "
-        "now: change it, a later version will not know it"
+        f"{setting.source}: {name} = {show(setting.value)} was renamed to "
+        f"{show(RENAMED[name, setting.value])}: update the setting, because a later version will "
+        "reject the old value"
         for name, setting in chosen.items()
         if isinstance(setting.value, str) and (name, setting.value) in RENAMED
     ]

@@ -23,10 +23,10 @@ def problem(value: object) -> str | None:
 def _problem_of_one(name: str, table: object) -> str | None:
     named = name if _BARE.fullmatch(name) else repr(name)
     if name in BUILT_IN_NETWORKS:
-        return f"{named}: this network is built in; give yours another name"
+        return f"{named}: this name belongs to a built-in network; choose another name"
     if not is_network_name(name):
         return (
-            f"{named}: not a name of a network: 1 to 32 lower-case letters, digits and inner "
+            f"{named}: not a valid network name: 1 to 32 lower-case letters, digits and inner "
             "hyphens"
         )
     if not isinstance(table, dict):
@@ -35,7 +35,7 @@ def _problem_of_one(name: str, table: object) -> str | None:
         if key != "bridge":
             return f"{named}: unknown key {key!r}; known: bridge"
     if not isinstance(bridge := table.get("bridge"), str):
-        return f'{named}: expected bridge = "br0", the name of a bridge of the host'
+        return f'{named}: expected bridge = "br0", the name of a bridge on the host'
     if not FORMS["interface"].accepts(bridge):
         return f"{named}.bridge: expected {FORMS['interface'].expected}, got {bridge!r}"
     return None

@@ -16,62 +16,48 @@ from blixard.config.checks import NOT_YET
 from blixard.config.keys import KEYS, Key, show
 from blixard.config.layers import CLIENT_VARIABLES, PREFIX, SHORT_VARIABLES
 
-_INTRODUCTION = f"""\
-# Configuration
-
-`blixardd` reads its settings from four places. Each wins over those after it:
-
-1. flags: `--set transport.grpc.bind_address=10.0.0.1:7001`;
-2. environment variables: `{PREFIX}` and the key's name in capitals, joined by underscores, for
-   instance `BLIXARD_TRANSPORT_GRPC_BIND_ADDRESS`;
-3. the TOML file, `/etc/blixard/blixard.toml`;
-4. the defaults below.
-
-In flags and variables, lists are comma separated (`a,b`) and tables are `key=value,key=value`;
-networks are `name=bridge,name=bridge`.
-A list or table replaces the one of a lower place as a whole.
-
-A size or a duration is a number of the key's unit, or a text with a unit of its own:
-`max_body_size = "8MiB"`, `stop_timeout_seconds = "1m 30s"` ([all forms](values.md)).
-
-An unknown key and a value out of its limits stop the start, and every problem is reported at
-once with its line. A setting marked *Not yet* is accepted and, if its value asks for what is not
-there, warned about.
-"""
+_INTRODUCTION = (
+    "# Configuration\n\n`blixardd` reads its settings from four sources, in order of "
+    "precedence:\n\n1. flags: `--set transport.grpc.bind_address=10.0.0.1:7001`;\n2. environment "
+    f"variables: `{PREFIX}` and the key's name in upper case, joined by underscores, for\n   "
+    "example `BLIXARD_TRANSPORT_GRPC_BIND_ADDRESS`;\n3. the TOML file, "
+    "`/etc/blixard/blixard.toml`;\n4. the defaults below.\n\nIn flags and variables, lists are "
+    "comma separated (`a,b`), tables are `key=value,key=value`,\nand networks are "
+    "`name=bridge,name=bridge`.\nA list or table completely replaces the value from a source of "
+    "lower precedence.\n\nA size or a duration is either a number in the key's unit or a string "
+    'with its own unit:\n`max_body_size = "8MiB"`, `stop_timeout_seconds = "1m 30s"` ([all '
+    "forms](values.md)).\n\nThe daemon does not start if a key is unknown or a value is out of "
+    "range. It reports all problems\nat once, with line numbers. A setting marked *Not yet* is "
+    "accepted, but causes a warning if its\nvalue requests the unimplemented feature.\n"
+)
 
 
-_NETWORKS = """\
-## Networks
-
-VMs can be on network `user`, on `nat` (see `vm.nat_network`) and on bridges of the host that are
-named here. Callers choose among these names, never a bridge by itself.
-
-    [networks.lan]
-    bridge = "br0"
-
-The bridge must be there when a VM that is on it starts; blixardd makes none and changes none.
-What the guest's address on it is, the node knows once host and guest have spoken to each other,
-from the host's neighbour table.
-Another bridge for a name, or a network that is no longer there, concerns a VM that is on it when
-the VM is next changed: it then gets the other bridge, or says that there is no such network.
-
-`nat` is a network of libvirt's with its own bridge, DHCP by dnsmasq (package dnsmasq-base) and
-address translation. The node makes it when the first VM on it starts, marked as its own; it is
-transient, so libvirt neither keeps nor starts it, and after a boot of the host the next VM on it
-makes it anew. It stays while the daemon restarts, and when no VM is left on it; `virsh net-destroy
-blixard-nat` removes it then. A network or interface of that name which is not the node's is left
-alone, and so is the host when it has a route into `vm.nat_subnet` (other than the default route):
-VMs on `nat` then do not start, and say why. Another subnet takes effect when the network is made
-anew. libvirt turns on the host's IPv4 forwarding for it. Two nodes on one host need two names and
-two subnets.
-
-A VM's address on `nat` is its own in the whole cluster, drawn or chosen (`--nic
-network=nat,address=192.168.147.10`), and the guest gets it by DHCP. It stays when the VM moves to a
-node with the same subnet. With another subnet there it changes, and the plan of the move says so.
-Where all addresses of a subnet are taken, one that is free on the VM's node is given.
-
-| Key | Default | Accepts | Meaning |
-|---|---|---|---|"""
+_NETWORKS = (
+    "## Networks\n\nA VM can connect to network `user`, to network `nat` (see `vm.nat_network`), "
+    "and to the host\nbridges that are configured here. Callers select a network by name and "
+    'cannot specify a bridge.\n\n    [networks.lan]\n    bridge = "br0"\n\nThe bridge must '
+    "exist when a VM that uses it starts. blixardd does not create or change bridges.\nThe node "
+    "learns a guest's address on a bridge from the host's neighbour table, after the host "
+    "and\nthe guest have exchanged traffic.\nIf you change a network's bridge or remove the "
+    "network, a VM on that network is affected at its\nnext change: the VM then gets the new "
+    "bridge, or reports that the network does not exist.\n\n`nat` is a libvirt network with its "
+    "own bridge, DHCP by dnsmasq (package dnsmasq-base) and address\ntranslation. The node "
+    "creates the network when the first VM on it starts, and marks it as managed\nby Blixard. The "
+    "network is transient: libvirt neither stores nor starts it, and the node creates it\nagain "
+    "for the next VM after a host reboot. The network persists across daemon restarts and "
+    "after\nits last VM is gone. To remove it then, run `virsh net-destroy blixard-nat`.\n\nThe "
+    "node does not touch a network or interface of that name that it did not create. It also "
+    "does\nnot create the network if the host has a route into `vm.nat_subnet` other than the "
+    "default route.\nIn both cases, VMs on `nat` fail to start and report the reason. A new "
+    "subnet takes effect when the\nnetwork is next created. libvirt enables IPv4 forwarding on "
+    "the host for this network. Two nodes on\none host need different network names and "
+    "subnets.\n\nA VM's address on `nat` is unique in the cluster. It is assigned automatically "
+    "or specified (`--nic\nnetwork=nat,address=192.168.147.10`), and the guest gets it by DHCP. "
+    "The VM keeps the address when\nit migrates to a node with the same subnet. If the target has "
+    "another subnet, the address changes,\nand the migration plan reports this. If all addresses "
+    "of a subnet are in use in the cluster, the VM\ngets an address that is free on its own "
+    "node.\n\n| Key | Default | Accepts | Meaning |\n|---|---|---|---|"
+)
 
 
 def docs() -> str:
@@ -80,7 +66,7 @@ def docs() -> str:
     parts.append("| Variable | Setting |\n|---|---|")
     parts += [f"| `{variable}` | `{name}` |" for variable, name in SHORT_VARIABLES.items()]
     client = ", ".join(f"`{variable}`" for variable in sorted(CLIENT_VARIABLES))
-    parts.append(f"\n{client} belong to the client; the daemon ignores them.\n")
+    parts.append(f"\n{client} are client variables; the daemon ignores them.\n")
     for table, keys in _tables():
         head = f"## [{table}]\n\n| Key | Default | Accepts | Meaning |\n|---|---|---|---|"
         parts.append(head if table else _NETWORKS)
@@ -98,10 +84,10 @@ def _row(key: Key) -> str:
     )
 
 
-_SAMPLE_NETWORK = """
-# A network for VMs looks like this, at the end of the file:
-#   [networks.lan]
-#   bridge = "br0\""""
+_SAMPLE_NETWORK = (
+    "\n# To define a network for VMs, add a table like this at the end of the file:\n#   "
+    '[networks.lan]\n#   bridge = "br0"'
+)
 
 
 def sample() -> str:

@@ -1,8 +1,8 @@
 """Declares the daemon's settings as immutable values, with one group per component.
 
 Every field declares its description, unit and limits. `blixard.config.keys` reads them from here,
-so the loader's messages, docs/reference/configuration.md and packaging/blixard.toml stay consistent. Each
-component receives only its own group.
+so the loader's messages, docs/reference/configuration.md and packaging/blixard.toml stay
+consistent. Each component receives only its own group.
 """
 
 from __future__ import annotations
@@ -33,12 +33,15 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
     name: Annotated[
         str, _meta("Name of this node in the cluster. Empty: the host's short name.", form="name?")
     ] = ""
-    data_dir: Annotated[
-        str, _meta("Directory of everything that must survive a restart.", form="path")
-    ] = "/var/lib/blixard"
+    data_dir: Annotated[str, _meta("Directory for persistent data.", form="path")] = (
+        "/var/lib/blixard"
+    )
     run_dir: Annotated[
         str,
-        _meta("Directory of sockets and of files that end with the host's uptime.", form="path"),
+        _meta(
+            "Directory for sockets and other runtime files, which do not survive a host reboot.",
+            form="path",
+        ),
     ] = "/run/blixard"
     group: Annotated[
         str,
@@ -47,8 +50,8 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
     event_loop: Annotated[
         Literal["asyncio", "uvloop"],
         _meta(
-            "What runs the daemon's network code. uvloop is faster, and has to be installed: "
-            "pip install uvloop."
+            "Event loop of the daemon. uvloop is faster, but must be installed separately: pip "
+            "install uvloop."
         ),
     ] = "asyncio"
     labels: Annotated[
@@ -64,7 +67,7 @@ class Grpc(msgspec.Struct, frozen=True, kw_only=True):
     ] = "0.0.0.0:7001"
     max_message_size: Annotated[
         int,
-        _meta("Largest request accepted, over QUIC too.", unit="bytes", ge=4096, le=1 << 30),
+        _meta("Maximum request size. Also applies to QUIC.", unit="bytes", ge=4096, le=1 << 30),
     ] = 4194304
     unix_socket: Annotated[
         str, _meta("Unix socket for gRPC. Empty: <run_dir>/grpc.sock.", form="path?")
@@ -80,7 +83,8 @@ class Http(msgspec.Struct, frozen=True, kw_only=True):
     max_body_size: Annotated[
         int,
         _meta(
-            "Largest JSON body accepted; image uploads are streams and not bound by it.",
+            "Maximum size of a JSON request body. Does not apply to image uploads, which are "
+            "streamed.",
             unit="bytes",
             ge=4096,
             le=1 << 30,
@@ -92,8 +96,8 @@ class Http(msgspec.Struct, frozen=True, kw_only=True):
     announce: Annotated[
         bool,
         _meta(
-            "Tell the local network by multicast DNS where the HTTPS listener is, so that clients "
-            "find it by mdns:. Everybody there learns this node's name and its cluster's id."
+            "Announce the HTTPS listener by multicast DNS, so that clients can discover it with "
+            "mdns:. This reveals the node's name and the cluster ID to the local network."
         ),
     ] = False
 
@@ -104,18 +108,22 @@ class Iroh(msgspec.Struct, frozen=True, kw_only=True):
     enabled: Annotated[
         bool,
         _meta(
-            "Serve QUIC where transport.mode says so, at the UDP port that has the number of "
-            "cluster.bind_address. false: not even there."
+            "Serve QUIC if transport.mode includes it, on the UDP port with the same number as "
+            "cluster.bind_address. false: never serve QUIC."
         ),
     ] = True
     home_relay: Annotated[
-        str, _meta("URL of the relay that reaches this node behind NAT. Empty: none.", form="url?")
+        str,
+        _meta(
+            "URL of the relay through which this node is reachable behind NAT. Empty: none.",
+            form="url?",
+        ),
     ] = ""
     alpn_protocols: Annotated[
         tuple[str, ...],
         _meta(
-            "ALPN protocols of VMs and images that are offered. Those of the other services "
-            "always are.",
+            "ALPN protocols to offer for the VM and image services. The protocols of the other "
+            "services are always offered.",
             form="alpn",
         ),
     ] = ("blixard/vm/1", "blixard/vm-image/1")
@@ -132,15 +140,16 @@ class Strategy(msgspec.Struct, frozen=True, kw_only=True):
     prefer_iroh_for: Annotated[
         tuple[ServiceGroup, ...],
         _meta(
-            "Service groups that go over QUIC in mode dual; docs/operations/transports.md lists them."
+            "Service groups that go over QUIC in mode dual; docs/operations/transports.md lists "
+            "them."
         ),
     ] = ()
     raft_transport: Annotated[
         Literal["always_grpc", "always_iroh", "adaptive"],
-        _meta("Transport of Raft's messages, where transport.mode has QUIC."),
+        _meta("Transport for Raft messages, if transport.mode includes QUIC."),
     ] = "always_grpc"
     fallback_to_grpc: Annotated[
-        bool, _meta("In mode dual, use gRPC when QUIC is refused or its connection breaks.")
+        bool, _meta("In mode dual, fall back to gRPC if a QUIC connection is refused or lost.")
     ] = True
 
 
@@ -150,15 +159,15 @@ class Transport(msgspec.Struct, frozen=True, kw_only=True):
     mode: Annotated[
         Literal["grpc", "iroh", "dual"],
         _meta(
-            "Which transports this node serves its API on beside HTTP, and calls other nodes over. "
-            "iroh: QUIC; dual: gRPC and QUIC."
+            "Transports on which this node serves its API (in addition to HTTP) and calls other "
+            "nodes. iroh: QUIC; dual: gRPC and QUIC."
         ),
     ] = "grpc"
     trusted_proxies: Annotated[
         tuple[str, ...],
         _meta(
             "Addresses or networks of proxies in front of the HTTPS and gRPC listeners. The audit "
-            "log takes a caller's address from their X-Forwarded-For, and from nobody else's.",
+            "log takes a caller's address from X-Forwarded-For only for these proxies.",
             form="network",
         ),
     ] = ()
@@ -177,13 +186,13 @@ class P2p(msgspec.Struct, frozen=True, kw_only=True):
     """Peer-to-peer distribution of images."""
 
     enable_image_sharing: Annotated[
-        bool, _meta("Hand images to other nodes and fetch from them.")
+        bool, _meta("Serve images to other nodes and fetch images from them.")
     ] = True
     bind_address: Annotated[
         str,
         _meta(
-            "Address and port where other nodes fetch images (TLS). Where they cannot reach it, "
-            "images go over the port of cluster.bind_address, which is slower.",
+            "Address and port from which other nodes fetch images (TLS). If this port is "
+            "unreachable, transfers use the port of cluster.bind_address, which is slower.",
             form="bind_address",
         ),
     ] = "0.0.0.0:7003"
@@ -193,8 +202,8 @@ class P2p(msgspec.Struct, frozen=True, kw_only=True):
     max_cache_size_gb: Annotated[
         int,
         _meta(
-            "What images may take on this node. When that is nearly reached, copies go that no VM "
-            "and no rule of the cluster needs; what does not fit all the same is refused.",
+            "Maximum disk space for images on this node. Near the limit, image replicas that no "
+            "VM or cluster rule needs are evicted. An image that still does not fit is rejected.",
             unit="GiB",
             ge=1,
             le=1 << 20,
@@ -208,15 +217,15 @@ class Migration(msgspec.Struct, frozen=True, kw_only=True):
     bind_address: Annotated[
         str,
         _meta(
-            "Address and port where other nodes send running VMs to (TLS). An address of this host "
-            "in a network of its own has them come over that network.",
+            "Address and port for incoming live migrations (TLS). To use a dedicated migration "
+            "network, set this host's address on that network.",
             form="bind_address",
         ),
     ] = "0.0.0.0:7004"
     max_mib_per_second: Annotated[
         int,
         _meta(
-            "What one running VM that leaves this node takes of the network at most. 0: no limit.",
+            "Bandwidth limit for each outgoing live migration. 0: no limit.",
             unit="MiB/s",
             ge=0,
             le=1_000_000,
@@ -224,13 +233,17 @@ class Migration(msgspec.Struct, frozen=True, kw_only=True):
     ] = 0
     at_once: Annotated[
         int,
-        _meta("VMs that may come to this node at a time; others wait.", ge=1, le=64),
+        _meta(
+            "Maximum number of concurrent migrations to this node. Further migrations wait.",
+            ge=1,
+            le=64,
+        ),
     ] = 2
     cluster_at_once: Annotated[
         int,
         _meta(
-            "VMs that may be on their way in the whole cluster when one is to come to this node; "
-            "others wait. 0: there is no limit.",
+            "Maximum number of concurrent migrations in the cluster, checked when a migration to "
+            "this node starts. Further migrations wait. 0: no limit.",
             ge=0,
             le=10_000,
         ),
@@ -245,42 +258,49 @@ class Images(msgspec.Struct, frozen=True, kw_only=True):
         _meta("Directories from which administrators may import an image by path.", form="path"),
     ] = ()
     max_virtual_size_gb: Annotated[
-        int, _meta("Largest virtual disk size of an image.", unit="GiB", ge=1, le=16384)
+        int, _meta("Maximum virtual disk size of an image.", unit="GiB", ge=1, le=16384)
     ] = 16384
     allow_addresses: Annotated[
         tuple[str, ...],
         _meta(
-            "Networks that an import from a URL may connect to although they are not public.",
+            "Non-public networks to which an import from a URL may connect.",
             form="network",
         ),
     ] = ()
     fetch_concurrency: Annotated[
-        int, _meta("Imports from URLs at a time; others wait.", unit="imports", ge=1, le=64)
+        int,
+        _meta(
+            "Maximum number of concurrent imports from URLs. Further imports wait.",
+            unit="imports",
+            ge=1,
+            le=64,
+        ),
     ] = 2
     fetch_timeout_seconds: Annotated[
         int,
-        _meta("How long one import from a URL may take.", unit="seconds", ge=1, le=604_800),
+        _meta("Time limit for one import from a URL.", unit="seconds", ge=1, le=604_800),
     ] = 21600
     sftp_known_hosts_file: Annotated[
         str,
         _meta(
-            "Host keys of the SFTP servers to import from, as OpenSSH's known_hosts. "
-            "Empty: nothing is imported over SFTP.",
+            "Host keys of the SFTP servers to import from, in OpenSSH's known_hosts format. "
+            "Empty: SFTP imports are disabled.",
             form="path?",
         ),
     ] = ""
     sftp_key_file: Annotated[
         str,
         _meta(
-            "Private key that this node logs in to SFTP servers with, readable by root alone. "
-            "Only admins may import what it opens. Empty: nothing is imported over SFTP.",
+            "Private key with which this node logs in to SFTP servers. Must be readable only by "
+            "root. Only admins may import with this key. Empty: SFTP imports are disabled.",
             form="path?",
         ),
     ] = ""
     scrub_interval_hours: Annotated[
         int,
         _meta(
-            "How often each stored image and VM replica is read again to find damage. 0: never.",
+            "Time between two scrubs of each stored image and VM replica. A scrub reads the data "
+            "to find damage. 0: never.",
             unit="hours",
             ge=0,
             le=87600,
@@ -288,7 +308,12 @@ class Images(msgspec.Struct, frozen=True, kw_only=True):
     ] = 168
     scrub_rate_mib: Annotated[
         int,
-        _meta("What that reads at most.", unit="MiB/s", ge=1, le=100_000),
+        _meta(
+            "Maximum read rate of a scrub of images and VM replicas.",
+            unit="MiB/s",
+            ge=1,
+            le=100_000,
+        ),
     ] = 20
 
 
@@ -298,22 +323,26 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
     stores: Annotated[
         Mapping[str, str],
         _meta(
-            "Directories that backups of VMs go to, by the names that callers know them by. Each "
-            "is used once blixard vm backup init has made it a store.",
+            "Backup stores: a directory for each store name. Initialize each store with blixard "
+            "vm backup init before use.",
             form="path",
         ),
     ] = field(default_factory=dict)
     old_keys: Annotated[
         tuple[str, ...],
         _meta(
-            "Copies of pki/secrets.key of other clusters, readable by root alone. They open the "
-            "user-data in the backups that those have taken.",
+            "Copies of pki/secrets.key from other clusters, readable only by root. They decrypt "
+            "the user-data in backups taken by those clusters.",
             form="path",
         ),
     ] = ()
     scheduled_at_once: Annotated[
         int,
-        _meta("Backups that this node takes at a time for schedules; others wait.", ge=1, le=4),
+        _meta(
+            "Maximum number of concurrent scheduled backups on this node. Further backups wait.",
+            ge=1,
+            le=4,
+        ),
     ] = 2
     scrub_interval_hours: Annotated[
         int,
@@ -327,7 +356,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
     ] = 168
     scrub_rate_mib: Annotated[
         int,
-        _meta("The highest rate at which a scrub reads a store.", unit="MiB/s", ge=1, le=100_000),
+        _meta("Maximum read rate of a scrub of a store.", unit="MiB/s", ge=1, le=100_000),
     ] = 20
 
 
@@ -336,17 +365,22 @@ class Vm(msgspec.Struct, frozen=True, kw_only=True):
 
     backend: Annotated[
         Literal["libvirt", "fake"],
-        _meta("What runs the VMs. fake keeps them in memory only, for trials without libvirt."),
+        _meta(
+            "Hypervisor backend. fake only simulates VMs in memory, for testing without libvirt."
+        ),
     ] = "libvirt"
     libvirt_uri: Annotated[str, _meta("libvirt connection URI.", form="uri")] = "qemu:///system"
     accelerator: Annotated[
         Literal["auto", "kvm", "tcg"],
-        _meta("auto: KVM when a probe shows that it works, else TCG (emulation, slow)."),
+        _meta(
+            "QEMU accelerator. auto: KVM if a probe shows that it works, otherwise TCG (slow "
+            "emulation)."
+        ),
     ] = "auto"
     stop_timeout_seconds: Annotated[
         int,
         _meta(
-            "How long a guest may take to shut down before it is switched off.",
+            "Time that a guest has to shut down before it is powered off.",
             unit="seconds",
             ge=1,
             le=86400,
@@ -355,19 +389,20 @@ class Vm(msgspec.Struct, frozen=True, kw_only=True):
     nat_network: Annotated[
         str,
         _meta(
-            "Name of the libvirt network, and of its bridge, behind the network nat.",
+            "Name of the libvirt network and bridge that implement the network nat.",
             form="interface",
         ),
     ] = "blixard-nat"
     nat_subnet: Annotated[
         str,
         _meta(
-            "IPv4 network of the VMs on nat. It must be none that the host has a route to.",
+            "IPv4 subnet of the network nat. It must not overlap with any network to which the "
+            "host has a route.",
             form="subnet",
         ),
     ] = "192.168.147.0/24"
     forward_beyond_loopback: Annotated[
-        bool, _meta("Whether VMs may have ports forwarded on addresses that other hosts reach.")
+        bool, _meta("Allow port forwards to VMs on addresses that other hosts can reach.")
     ] = False
 
 
@@ -382,24 +417,36 @@ class Etcd(msgspec.Struct, frozen=True, kw_only=True):
 
     endpoints: Annotated[
         tuple[str, ...],
-        _meta("Client URLs of its members; one that fails is left for the next.", form="etcd"),
+        _meta(
+            "Client URLs of the etcd members. If an endpoint fails, the next one is used.",
+            form="etcd",
+        ),
     ] = ("http://127.0.0.1:2379",)
     prefix: Annotated[
         str,
-        _meta("Beginning of the keys that are this cluster's, and nobody else's.", form="prefix"),
+        _meta(
+            "Prefix of this cluster's keys in etcd. Nothing else may use this prefix.",
+            form="prefix",
+        ),
     ] = "/blixard"
     ca_file: Annotated[
         str,
-        _meta("CA certificate of its servers. Empty: those that this host trusts.", form="path?"),
+        _meta(
+            "CA certificate for verifying the etcd servers. Empty: the host's trusted CAs.",
+            form="path?",
+        ),
     ] = ""
     cert_file: Annotated[
-        str, _meta("Certificate that this node shows it. Empty: none.", form="path?")
+        str, _meta("Client certificate that this node presents to etcd. Empty: none.", form="path?")
     ] = ""
     key_file: Annotated[str, _meta("Private key of cert_file.", form="path?")] = ""
     user: Annotated[
-        str, _meta("User that may read and write the keys. Empty: it asks for none.")
+        str,
+        _meta("etcd user with read and write access to the keys. Empty: no user authentication."),
     ] = ""
-    password_file: Annotated[str, _meta("File with that user's password.", form="path?")] = ""
+    password_file: Annotated[
+        str, _meta("File that contains the etcd user's password.", form="path?")
+    ] = ""
 
 
 class Consensus(msgspec.Struct, frozen=True, kw_only=True):
@@ -408,8 +455,8 @@ class Consensus(msgspec.Struct, frozen=True, kw_only=True):
     engine: Annotated[
         Literal["raft", "etcd", "single"],
         _meta(
-            "Consensus engine. raft: the embedded one; single is its name of old. etcd: the log is "
-            "kept in an etcd that is there already."
+            "Consensus engine. raft: the embedded engine; single is its former name. etcd: the "
+            "log is stored in an existing etcd cluster."
         ),
     ] = "raft"
     snapshot_every_entries: Annotated[
@@ -418,7 +465,7 @@ class Consensus(msgspec.Struct, frozen=True, kw_only=True):
     result_window_seconds: Annotated[
         int,
         _meta(
-            "How long the result of a request is kept for a retry under the same request id.",
+            "How long the result of a request is kept for retries with the same request ID.",
             unit="seconds",
             ge=60,
             le=604_800,
@@ -437,23 +484,24 @@ class Cluster(msgspec.Struct, frozen=True, kw_only=True):
     advertise_address: Annotated[
         str,
         _meta(
-            "Where other members reach that listener. Empty: this host's own address, and the "
-            "port of bind_address.",
+            "Address at which other members reach the cluster listener. Empty: this host's "
+            "address and the port of bind_address.",
             form="address?",
         ),
     ] = ""
     join: Annotated[
         tuple[str, ...],
         _meta(
-            "gRPC or HTTPS addresses of members whose cluster this node joins at its first start. "
-            "Empty: it begins a cluster of its own.",
+            "gRPC or HTTPS addresses of members of the cluster that this node joins at its first "
+            "start. Empty: the node bootstraps a new cluster.",
             form="address",
         ),
     ] = ()
     join_token_file: Annotated[
         str,
         _meta(
-            "File with the enrolment token for that, as blixard cluster token create writes it.",
+            "File that contains the enrolment token for joining, as written by blixard cluster "
+            "token create.",
             form="path?",
         ),
     ] = ""
@@ -463,10 +511,11 @@ class Log(msgspec.Struct, frozen=True, kw_only=True):
     """The daemon's log, on standard error."""
 
     level: Annotated[
-        Literal["debug", "info", "warning", "error"], _meta("Least severity that is logged.")
+        Literal["debug", "info", "warning", "error"], _meta("Minimum severity of logged events.")
     ] = "info"
     format: Annotated[
-        Literal["text", "json"], _meta("text for people, json for one object a line.")
+        Literal["text", "json"],
+        _meta("Log format. text: human-readable; json: one object per line."),
     ] = "text"
 
 
@@ -476,8 +525,8 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True):
     keep_mb: Annotated[
         int,
         _meta(
-            "How much of each of its two chains is kept: of files of 16 MiB, the oldest beyond "
-            "that is removed. 0: everything.",
+            "Maximum size of each of the two audit chains. Above the limit, the oldest files (16 "
+            "MiB each) are removed. 0: no limit.",
             unit="MiB",
             ge=0,
             le=1 << 30,
@@ -491,7 +540,7 @@ class Tls(msgspec.Struct, frozen=True, kw_only=True):
     extra_names: Annotated[
         tuple[str, ...],
         _meta(
-            "DNS names and IP addresses that the certificate carries beside the host's own.",
+            "Additional DNS names and IP addresses to include in the node's certificate.",
             form="host",
         ),
     ] = ()
@@ -502,11 +551,17 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
 
     calls_per_second: Annotated[
         int,
-        _meta("Calls that a token may make in the long run. 0: no limit.", ge=0, le=1_000_000),
+        _meta(
+            "Sustained rate limit per token, in calls per second. 0: no limit.", ge=0, le=1_000_000
+        ),
     ] = 1000
     calls_at_once: Annotated[
         int,
-        _meta("Calls that a token may make at once after a quiet time.", ge=1, le=1_000_000),
+        _meta(
+            "Burst limit per token: the number of calls allowed at once after an idle period.",
+            ge=1,
+            le=1_000_000,
+        ),
     ] = 5000
 
 
@@ -515,7 +570,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 
     networks: Annotated[
         Mapping[str, Network],
-        _meta("Networks for VMs beside user and nat, by name: bridges of the host."),
+        _meta("Host bridges that VMs can use in addition to user and nat, by network name."),
     ] = field(default_factory=dict)
     node: Node = Node()
     transport: Transport = Transport()

@@ -37,12 +37,14 @@ def zone_name(text: str) -> str:
     if len(by_place) == 1:
         return by_place[0]
     if not known:
-        raise SpellingError("this node knows no time zones but UTC: install tzdata there")
+        raise SpellingError(
+            "this node has no time zone data and supports only UTC: install tzdata on the node"
+        )
     places = [key for key in known if "/" in key]  # EST is no good guess for CEST
     near = by_place or [known[key] for key in get_close_matches(given, places, n=1, cutoff=0.8)]
     raise SpellingError(
-        f"{shown(text)} is not the name of one time zone, which also says when summer time is: "
-        f"write it like {' or '.join(near) or 'Europe/Berlin, America/New_York or UTC'}"
+        f"{shown(text)} does not identify a time zone with its daylight saving rules: write it "
+        f"like {' or '.join(near) or 'Europe/Berlin, America/New_York or UTC'}"
     )
 
 

@@ -57,7 +57,7 @@ class Mover:
             )
         except OSError as error:
             raise _unwritable(self._data, error) from error
-        self._node.reason = "leaving its cluster"
+        self._node.reason = "leaving the cluster"
         self.staged.set()
 
     async def follow_role(self) -> None:
@@ -104,4 +104,4 @@ class Mover:
 
 
 def _unwritable(data: Path, error: OSError) -> BlixardError:
-    return BlixardError(Code.UNAVAILABLE, f"{data}: cannot change files there: {error}")
+    return BlixardError(Code.UNAVAILABLE, f"cannot write to {data}: {error}")

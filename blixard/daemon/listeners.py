@@ -116,7 +116,7 @@ class Listeners:
         if host.group_exists(group):
             return group
         _log.warning(
-            "the group does not exist: only the daemon's own user may open the sockets",
+            "socket group does not exist, so only the daemon's user can open the sockets",
             group=group,
             remedy=f"groupadd --system {group}, then restart blixardd",
         )

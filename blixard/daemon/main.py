@@ -43,7 +43,7 @@ def main() -> None:
     if arguments.check:
         if isinstance(sys.stdout, io.TextIOWrapper):  # a warning may quote any character
             sys.stdout.reconfigure(errors="backslashreplace")
-        print("the configuration is good", *loaded.warnings, sep="\n")  # noqa: T201 - CLI output
+        print("the configuration is valid", *loaded.warnings, sep="\n")  # noqa: T201 - CLI output
         return
     logging.configure(loaded.settings.log.level, loaded.settings.log.format)
     if arguments.recover or arguments.restore:
@@ -81,33 +81,41 @@ def parser() -> argparse.ArgumentParser:
         epilog="Settings: flags win over BLIXARD_* variables, these over the file, that over the "
         "defaults; docs/reference/configuration.md lists them.",
     )
-    parser.add_argument("-c", "--config", type=Path, help=f"settings (default: {DEFAULT_PATH})")
+    parser.add_argument(
+        "-c", "--config", type=Path, help=f"read settings from this file (default: {DEFAULT_PATH})"
+    )
     parser.add_argument(
         "--set",
         action="append",
         default=[],
         metavar="KEY=VALUE",
-        help="one setting, as in --set vm.backend=fake; may be repeated",
+        help="override a setting, as in --set vm.backend=fake; may be repeated",
     )
     parser.add_argument("--node-name", help="short for --set node.name=...")
     parser.add_argument("--data-dir", help="short for --set node.data_dir=...")
     parser.add_argument("--run-dir", help="short for --set node.run_dir=...")
-    parser.add_argument("--check", action="store_true", help="check the settings and exit")
+    parser.add_argument("--check", action="store_true", help="validate the settings and exit")
     anew = parser.add_mutually_exclusive_group()
     anew.add_argument(
         "--recover",
         action="store_true",
-        help="when most voters are lost for good: begin the cluster anew with this node's log, "
-        "and exit; the daemon must be stopped on every node",
+        help=(
+            "recover from permanent loss of quorum: force a new cluster from this node's log, and "
+            "exit; the daemon must be stopped on every node"
+        ),
     )
     anew.add_argument(
         "--restore",
         type=Path,
         metavar="FILE",
-        help="when all nodes are lost: begin the cluster anew with a file of blixard cluster "
-        "backup, and exit",
+        help=(
+            "recover from the loss of all nodes: force a new cluster from a file written by "
+            "blixard cluster backup, and exit"
+        ),
     )
-    parser.add_argument("--yes", action="store_true", help="do not ask, with these two")
+    parser.add_argument(
+        "--yes", action="store_true", help="skip the confirmation of --recover and --restore"
+    )
     parser.add_argument("--version", action="version", version=f"blixardd {__version__}")
     return parser
 
@@ -177,7 +185,7 @@ async def _run(loaded: Loaded) -> int:
             with suppress(asyncio.CancelledError):
                 await starting
     except BlixardError as error:
-        log.error("cannot start", error=str(error), code=error.code.value)
+        log.error("failed to start", error=str(error), code=error.code.value)
         return EXIT_FAILED
     finally:
         for task in (stopping, moving, patience):
@@ -185,13 +193,13 @@ async def _run(loaded: Loaded) -> int:
         notify(
             "STOPPING=1"
             if stop.is_set() or not daemon.mover.staged.is_set()
-            else "STATUS=starting anew"
+            else "STATUS=restarting"
         )
         await daemon.stop()
     if daemon.mover.staged.is_set():
         try:
             await in_thread(daemon.mover.decide)
         except BlixardError as error:
-            log.error("did not change the cluster", error=str(error))
+            log.error("failed to switch clusters", error=str(error))
         return 0 if stop.is_set() else START_ANEW
     return 0

@@ -42,8 +42,8 @@ def end_on_defect(error: BaseException) -> None:
 
     Guests are not affected. A daemon that continued without the task would fail silently.
     """
-    _log.critical("a background part failed on a defect", exc_info=error)
-    exit_process(f"a background part failed: {error!r}")
+    _log.critical("background task crashed", exc_info=error)
+    exit_process(f"a background task crashed: {error!r}")
 
 
 class Node:

@@ -215,7 +215,7 @@ class Daemon:
 
     async def _open_backend(self) -> Backend:
         """Open the backend. If the hypervisor is not up yet, wait and report that in /ready."""
-        self._node.reason = "looking for an accelerator"
+        self._node.reason = "detecting the accelerator"
         owner = f"{self._node.state.cluster_id}.{self.settings.node.name}"
         backend = await make_backend(
             self.settings, owner=owner, clock_trusted=lambda: self._node.clocks.trusted
@@ -227,7 +227,7 @@ class Daemon:
                 if error.code is not Code.UNAVAILABLE:
                     raise
                 if self._node.reason != str(error):
-                    _log.warning("the hypervisor is not there yet", error=str(error))
+                    _log.warning("waiting for the hypervisor", error=str(error))
                 self._node.reason = str(error)
                 await asyncio.sleep(HYPERVISOR_RETRY_SECONDS)
             else:
@@ -248,5 +248,5 @@ def _publish(data: Path, ca_cert_pem: bytes) -> None:
         staging.replace(public)
     except OSError as error:
         raise BlixardError(
-            Code.UNAVAILABLE, f"cannot write the CA's certificate to {public}: {error}"
+            Code.UNAVAILABLE, f"cannot write the CA certificate to {public}: {error}"
         ) from error

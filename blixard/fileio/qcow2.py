@@ -90,7 +90,7 @@ def parse_header(data: bytes) -> Qcow2Header:
     if header.backing_length > MAX_NAME_BYTES or name_end > len(data):
         raise ValueError("the backing file name lies outside the header")
     if version == 3 and len(data) < V3_HEADER_BYTES:
-        raise ValueError("the header is cut short")
+        raise ValueError("the header is truncated")
     backing = data[header.backing_offset : name_end] if header.backing_offset else b""
     return msgspec.structs.replace(
         header,
@@ -122,4 +122,4 @@ def _extension(data: bytes, header: Qcow2Header, wanted: int) -> bytes:
         if kind == wanted:
             return data[offset : offset + length]
         offset += (length + 7) // 8 * 8
-    raise ValueError("the header extensions do not end")
+    raise ValueError("the header extensions have no end marker")

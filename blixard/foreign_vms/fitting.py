@@ -35,7 +35,7 @@ def name_for(machine: Machine) -> str:
     name = re.sub(r"[^a-z0-9]+", "-", plain).strip("-")[:_NAME_MAX].rstrip("-")
     if not name:
         raise invalid(
-            "name", "missing: the description has no name that a VM can have: give one with --name"
+            "name", "missing: the description contains no valid VM name: give one with --name"
         )
     return name
 
@@ -105,8 +105,8 @@ def on_networks(nics: Sequence[NicSpec], networks: Sequence[str]) -> tuple[NicSp
     if not nics or len(networks) not in {1, len(nics)}:
         raise invalid(
             "networks",
-            f"{len(networks)} are given, and the machine's network cards are {len(nics)}: give one "
-            "for each, or one for all",
+            f"the number of networks ({len(networks)}) does not match the number of network "
+            f"interfaces ({len(nics)}): give one network per interface, or one for all",
         )
     per_nic = networks if len(networks) > 1 else [networks[0]] * len(nics)
     return tuple(NicSpec(network, nic.mac) for nic, network in zip(nics, per_nic, strict=True))
@@ -166,17 +166,20 @@ def _volume(part: Part, name: str, bus: DiskBus) -> DiskSpec:
 
 def _of_boot(machine: Machine, spec: VmSpec, state: BootState) -> Iterator[str]:
     if machine.tpm and not (spec.tpm and state.tpm):
-        has = "the TPM is a new, empty one" if spec.tpm else "there is no TPM"
-        yield f"{has}: a guest with BitLocker asks for its recovery key"
+        has = "the TPM is new and empty" if spec.tpm else "there is no TPM"
+        yield f"{has}: a guest with BitLocker will ask for its recovery key"
     elif machine.tpm:
-        yield "the TPM has its keys, but measures another machine: BitLocker may ask for recovery"
+        yield (
+            "the TPM keeps its keys, but its boot measurements change: BitLocker may ask for "
+            "recovery"
+        )
     if machine.firmware is Firmware.UEFI and not state.variables:
         yield (
-            "the firmware begins with new variables, without boot entries: it starts Windows or "
-            "EFI/BOOT/BOOTX64.EFI, and offers a menu on the screen for other loaders"
+            "the UEFI variables are reset and have no boot entries: the firmware starts Windows "
+            "or EFI/BOOT/BOOTX64.EFI, and offers a menu on the display for other boot loaders"
         )
     if machine.hyperv:
-        yield "the machine has another UUID: Windows may ask to be activated again"
+        yield "the VM has a new UUID: Windows may ask to be activated again"
 
 
 def _of_disks(machine: Machine, spec: VmSpec) -> Iterator[str]:
@@ -187,13 +190,13 @@ def _of_disks(machine: Machine, spec: VmSpec) -> Iterator[str]:
             "controller boots first: name another disk with --root-disk if that is wrong"
         )
     if root.read_only:
-        yield f"disk {root.label} was read-only; as the root disk it can be written"
+        yield f"disk {root.label} was read-only, but is writable as the root disk"
     for part in machine.disks:
         if part.bus != spec.disk_bus:
-            yield f"disk {part.label} is on {spec.disk_bus}, not {part.bus}"
+            yield f"disk {part.label} is on bus {spec.disk_bus} instead of {part.bus}"
     for part, disk in zip(machine.disks[1:], spec.disks, strict=False):
-        writable = ", which can be written" if part.read_only and not disk.read_only else ""
-        yield f"disk {part.label} is the volume {disk.volume}{writable}"
+        writable = ", which is writable" if part.read_only and not disk.read_only else ""
+        yield f"disk {part.label} becomes volume {disk.volume}{writable}"
 
 
 def _of_cards(machine: Machine, spec: VmSpec) -> Iterator[str]:
@@ -202,30 +205,32 @@ def _of_cards(machine: Machine, spec: VmSpec) -> Iterator[str]:
         if not card.connected:
             mac = f" with the MAC address {_mac(card)}" if _mac(card) else ""
             yield (
-                f"card {place} does not come along because it was unplugged (link down): it was on "
-                f"{card.network or 'user'}{mac}; to connect it, use blixard vm update --nic"
+                f"interface {place} is not imported because it was disconnected (link down): it "
+                f"was on {card.network or 'user'}{mac}; to connect it, use blixard vm update --nic"
             )
             continue
         nic = next(nics, None)
         if nic is None:
-            yield f"card {place} does not come along"
+            yield f"interface {place} is not imported"
             continue
         if card.network or nic.network != NicSpec().network:
-            yield f"card {place} is on network {nic.network}; it was on {card.network or 'user'}"
+            yield (
+                f"interface {place} is on network {nic.network}; it was on {card.network or 'user'}"
+            )
         if card.model != spec.nic_model:
-            yield f"card {place} has the model {spec.nic_model}, not {card.model}"
+            yield f"interface {place} has the model {spec.nic_model} instead of {card.model}"
         if not nic.mac or nic.mac != _mac(card):
-            yield f"card {place} has a new MAC address"
+            yield f"interface {place} has a new MAC address"
 
 
 def _of_settings(machine: Machine, spec: VmSpec) -> Iterator[str]:
     if machine.autostart and spec.autostart is Autostart.ALWAYS:
         yield (
-            "the machine started with its host, so the VM has autostart always: turn that off on "
-            "the old host, or both will run after a reboot"
+            "the original VM started at host boot, so this VM has autostart always: disable "
+            "autostart on the old host, or both VMs will run after a reboot"
         )
     if lost := [tag for tag in machine.tags if tag not in spec.labels]:
-        yield f"these tags do not come along as labels: {words(', '.join(lost))}"
+        yield f"these tags are not imported as labels: {words(', '.join(lost))}"
     notes = _line(machine.description)
     if spec.description == notes != _single_line(machine.description):
-        yield f"the notes are cut to {BY_NAME['description'].maximum} bytes"
+        yield f"the notes are truncated to {BY_NAME['description'].maximum} bytes"

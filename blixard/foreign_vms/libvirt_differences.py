@@ -12,8 +12,8 @@ from blixard.foreign_vms.unrecognized import ANYTHING, Vocabulary, settings_left
 _LEFT_OUT = {
     "sound": "the sound card",
     "redirdev": "USB redirection",
-    "hostdev": "a device of the host",
-    "filesystem": "a shared directory of the host",
+    "hostdev": "a host device",
+    "filesystem": "a shared host directory",
     "smartcard": "the smart card reader",
     "shmem": "memory shared with the host",
     "memory": "a memory module",
@@ -128,19 +128,19 @@ def differences(
     if attribute(root, "devices/tpm/backend", "version") == "1.2":
         yield OLD_TPM
     if root.find("os/kernel") is not None:
-        yield f"{left_out('the kernel that the host gave it')}: its disk needs a boot loader"
+        yield f"{left_out('the kernel for direct kernel boot')}: the disk needs a boot loader"
     if root.find("cputune") is not None or root.find("numatune") is not None:
-        yield left_out("the tuning of CPUs and NUMA")
+        yield left_out("CPU and NUMA tuning")
     if root.find("commandline") is not None:
-        yield left_out("what was added to QEMU's command line")
+        yield left_out("the custom QEMU command line")
     if len(root.findall("devices/serial")) > 1:
-        yield "serial ports after the first do not come along"
+        yield "only the first serial port is imported"
     yield from _devices(root)
     for disk in disks:
         owner = f"disk {attribute(disk, 'target', 'dev')}"
         yield from settings_left_out(_DISK.unrecognized(disk), owner)
     for place, interface in enumerate(interfaces, 1):
-        yield from settings_left_out(_INTERFACE.unrecognized(interface), f"card {place}")
+        yield from settings_left_out(_INTERFACE.unrecognized(interface), f"interface {place}")
     yield from settings_left_out(_DOMAIN.unrecognized(root))
 
 
@@ -151,4 +151,7 @@ def _devices(root: Element) -> Iterator[str]:
         elif device.tag == "disk" and is_drive(device) and source_of(device):
             yield disc_left_out(source_of(device))
         elif device.tag == "graphics" and device.get("type") != "vnc":
-            yield f"the screen is VNC, not {words(device.get('type', ''))}: blixard vm display"
+            yield (
+                f"the display is VNC instead of {words(device.get('type', ''))}: open it with "
+                "blixard vm display"
+            )

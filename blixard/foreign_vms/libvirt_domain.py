@@ -46,7 +46,7 @@ def platform_problem(root: Element) -> str:
     architecture = "" if system is None else system.get("arch", "x86_64")
     if root.get("type") not in {"kvm", "qemu"} or architecture != "x86_64":
         kind = words(root.get("type", ""))
-        return f"it is no x86-64 machine of QEMU ({kind}, {words(architecture)})"
+        return f"it is not an x86-64 QEMU domain ({kind}, {words(architecture)})"
     return ""
 
 

@@ -110,10 +110,10 @@ def check_counts(disks: int, cards: int) -> None:
     """
     for count, most, what in (
         (disks, BY_NAME["disks"].maximum + 1, "disks"),
-        (cards, BY_NAME["nics"].maximum, "network cards"),
+        (cards, BY_NAME["nics"].maximum, "network interfaces"),
     ):
         if count > most:
-            raise unreadable(f"it has {count} {what}, and a VM at most {most}")
+            raise unreadable(f"it has {count} {what}, but a VM can have at most {most}")
 
 
 def capped(differences: Iterable[str]) -> tuple[str, ...]:
@@ -139,27 +139,27 @@ def number(text: str, what: str) -> int:
     """Parse a non-negative integer. :raises BlixardError: INVALID_ARGUMENT, naming `what`."""
     digits = text.strip()
     if not (digits.isascii() and digits.isdecimal() and len(digits) < 20):
-        raise unreadable(f"{what} is '{words(text)}', where a whole number belongs")
+        raise unreadable(f"{what} is '{words(text)}', but must be a whole number")
     return int(digits)
 
 
 def unreadable(problem: str) -> BlixardError:
     """Return the error for a description that cannot be imported."""
-    return invalid("", f"the machine's description: {problem}")
+    return invalid("", f"cannot import the VM description: {problem}")
 
 
 def left_out(what: str) -> str:
     """Return the sentence that reports an unsupported device."""
-    return f"{words(what)} does not come along"
+    return f"{words(what)} is not imported"
 
 
 def disc_left_out(name: str) -> str:
     """Return the sentence that reports a CD-ROM image that is not imported."""
-    return f"{left_out(f'the disc {name}')}: import it as an image, and give it as cdrom"
+    return f"{left_out(f'the disc {name}')}: import it as an image, and attach it as cdrom"
 
 
-OLD_TPM = "the TPM has version 2.0, not 1.2"
+OLD_TPM = "the TPM has version 2.0 instead of 1.2"
 OTHER_CHIPSET = (
-    "the chipset is Q35, not i440FX: devices have other places, so that Linux may name its network "
-    "cards anew"
+    "the chipset is Q35 instead of i440FX: device addresses change, so Linux may rename its "
+    "network interfaces"
 )

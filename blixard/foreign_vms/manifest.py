@@ -70,7 +70,9 @@ class Manifest:
             elif (found := _SHA256SUM.fullmatch(line)) and len(found["hex"]) in _BY_LENGTH:
                 algorithm = _BY_LENGTH[len(found["hex"])]
             else:
-                raise unreadable(f"line {place} of its .mf file is not as in SHA256(FILE)= SUM")
+                raise unreadable(
+                    f"line {place} of its .mf file is not in the format SHA256(FILE)= SUM"
+                )
             name = base_name(found["name"].strip())
             self._sums.setdefault(name, set()).add((algorithm, found["hex"].lower()))
 
@@ -105,8 +107,8 @@ class Manifest:
             if found != expected:
                 raise invalid(
                     "",
-                    f"{words(file)}: it is damaged: its {algorithm.upper()} is not the one in the "
-                    ".mf file. Get the file again; if you edited it, remove its line from the .mf "
+                    f"{words(file)} is damaged: its {algorithm.upper()} does not match the .mf "
+                    "file. Get the file again; if you edited it, remove its line from the .mf "
                     "file",
                 )
 

@@ -47,7 +47,7 @@ def read(root: Element) -> Machine:
     except BlixardError as error:
         if not old:
             raise
-        remedy = "the file is OVF 0.9: export the machine again as OVF 1.0 or later"
+        remedy = "the file is OVF 0.9: export the VM again as OVF 1.0 or later"
         raise invalid(error.field, f"{error.message} ({remedy})") from error
 
 
@@ -164,7 +164,7 @@ def _disk(envelope: Envelope, item: Element, bus: str, position: int) -> Part:
     label = words(resource_id(item))
     disk = envelope.disks.get(resource_id(item))
     if disk is None:
-        raise unreadable(f"its DiskSection has no disk '{label}', which the machine has")
+        raise unreadable(f"its DiskSection has no entry for the VM's disk '{label}'")
     capacity = envelope.quantity(disk.get("capacity", ""), f"the capacity of disk {label}")
     file = _file(envelope, disk, label)
     href = "" if file is None else file.attrib["href"]
@@ -184,14 +184,14 @@ def _disk(envelope: Envelope, item: Element, bus: str, position: int) -> Part:
 def _file(envelope: Envelope, disk: Element, label: str) -> Element | None:
     """Return a disk's <File> element, or None for a disk that starts empty."""
     if disk.get("parentRef"):
-        raise unreadable(f"disk {label} holds only changes: export the machine without snapshots")
+        raise unreadable(f"disk {label} is a delta disk: export the VM without snapshots")
     if not disk.get("fileRef", "").strip():
         return None
     file = envelope.files.get(disk.attrib["fileRef"])
     if file is None or not file.get("href"):
         raise unreadable(f"its References have no file for disk {label}")
     if "chunkSize" in file.attrib:
-        raise unreadable(f"disk {label} is cut into chunks: export it without --chunkSize")
+        raise unreadable(f"disk {label} is split into chunks: export it without --chunkSize")
     return file
 
 

@@ -80,15 +80,21 @@ def differences(envelope: Envelope) -> Iterator[str]:
     """Yield one sentence per difference."""
     system = envelope.system
     if envelope.of_type(CARD):
-        yield "network cards have other places, so that Linux may name them anew: enp1s0, enp2s0"
+        yield (
+            "the PCI addresses of the network interfaces change, so Linux may rename them: "
+            "enp1s0, enp2s0"
+        )
     if keys := [entry.get("key", "") for entry in envelope.root.iter("Property")]:
-        yield f"the guest is told no OVF properties ({words(', '.join(keys))}): give it user_data"
+        yield (
+            f"OVF properties are not passed to the guest ({words(', '.join(keys))}): configure "
+            "the guest with user_data"
+        )
     if len(envelope.root.findall("DeploymentOptionSection/Configuration")) > 1:
         yield f"the VM has the appliance's default size, {words(envelope.deployment_option)}"
     if len(system.findall("VirtualHardwareSection")) > 1:
         yield "only the first VirtualHardwareSection is read"
     if any(item.get("bound", "normal") != "normal" for item in envelope.hardware):
-        yield "the allowed ranges of resources (ovf:bound) do not come along"
+        yield "resource ranges (ovf:bound) are not imported"
     disks = set(envelope.disk_items())
     imported = []
     for item in envelope.items:

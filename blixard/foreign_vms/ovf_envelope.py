@@ -31,9 +31,9 @@ class Envelope:
         _upgrade_0_9(root)
         systems = list(root.iter("VirtualSystem"))
         if not systems:
-            raise unreadable("it has no VirtualSystem, so it describes no machine")
+            raise unreadable("it has no VirtualSystem, so it describes no VM")
         if len(systems) > 1:
-            raise unreadable(f"it has {len(systems)} machines: export one at a time")
+            raise unreadable(f"it describes {len(systems)} VMs: export one VM at a time")
         self.root, self.system = root, systems[0]
         self.files = {file.get("id", ""): file for file in root.iterfind("References/File")}
         self.disks = {disk.get("diskId", ""): disk for disk in root.iterfind("DiskSection/Disk")}
@@ -71,8 +71,8 @@ class Envelope:
         if text.startswith("${") and text.endswith("}"):
             if not self._properties.get(text[2:-1]):
                 raise unreadable(
-                    f"{what} is the property {words(text)}, which has no default value: "
-                    "write a number in its place"
+                    f"{what} refers to the property {words(text)}, which has no default value: "
+                    "replace the reference with a number"
                 )
             text = self._properties[text[2:-1]]
         return number(text, what)

@@ -42,9 +42,9 @@ _LEFT_OUT = {
     "audio": "the sound card",
     "parallel": "the parallel port",
     "unused": "the unused disk",
-    "args": "what was added to QEMU's command line by",
+    "args": "the custom QEMU command line in",
     "hookscript": "the script in",
-    "ipconfig": "cloud-init's address in",
+    "ipconfig": "the cloud-init address in",
 }
 _RECOGNIZED = frozenset({
     "agent", "arch", "bootdisk", "cores", "description", "digest", "meta", "name", "parent",
@@ -129,25 +129,28 @@ def _settings(text: str) -> tuple[Settings, str, list[str]]:
             found = _LINE.fullmatch(line)
             if found is None:
                 raise unreadable(
-                    f"line {place} is '{words(line[:40])}', not KEY: VALUE as in a configuration "
-                    "of Proxmox; an OVF or a domain's XML begins with <"
+                    f"line {place} is '{words(line[:40])}', but a Proxmox configuration has KEY: "
+                    "VALUE lines, and an OVF or domain XML file begins with <"
                 )
             key = found[1].lower()
             value = found[2].lower() if key in _VALUES else found[2]
             if settings.setdefault(key, value) != value:
-                raise unreadable(f"line {place} gives {words(key)} a second value: keep one")
+                raise unreadable(
+                    f"line {place} sets {words(key)} again with a different value: keep only one "
+                    "of the lines"
+                )
     sections = [line.strip("[]") for line in lines if line.startswith("[")]
     return settings, " ".join(notes), sections
 
 
 def _check(settings: Settings) -> None:
     if "rootfs" in settings:
-        raise unreadable("it is a container's; those of VMs are in /etc/pve/qemu-server")
+        raise unreadable("it describes a container; VM configurations are in /etc/pve/qemu-server")
     if settings.get("arch", "x86_64") != "x86_64":
-        raise unreadable(f"it is no x86-64 machine ({words(settings['arch'])})")
+        raise unreadable(f"it is not an x86-64 VM ({words(settings['arch'])})")
     if "vmstate" in settings:
         raise unreadable(
-            "the VM is hibernated, so that its disks lack data: resume it, shut it down"
+            "the VM is hibernated, so its disks are incomplete: resume the VM and shut it down"
         )
 
 
@@ -226,7 +229,7 @@ def _card(value: str) -> Card:
             model, mac = name, text
     bridge = f"bridge {options['bridge']}" if "bridge" in options else ""
     vlan = f", VLAN {options['tag']}" if "tag" in options else ""
-    guarded = ", behind Proxmox's firewall" if _is_on(options.get("firewall")) else ""
+    guarded = ", behind the Proxmox firewall" if _is_on(options.get("firewall")) else ""
     model = "e1000" if model.startswith("e1000-") else model
     return Card(
         mac=mac,
@@ -240,16 +243,19 @@ def _differences(settings: Settings, sections: list[str]) -> Iterator[str]:
     if "q35" not in settings.get("machine", ""):
         yield OTHER_CHIPSET
     elif settings.get("ostype") == "l26" and _cards(settings):
-        yield "network cards have other places, so that Linux names them anew: enp1s0, enp2s0"
+        yield (
+            "the PCI addresses of the network interfaces change, so Linux renames them: enp1s0, "
+            "enp2s0"
+        )
     if _CARD.fullmatch(_boot_order(settings)[0]):
-        yield left_out("booting from the network")
+        yield left_out("network boot")
     if "tpmstate0" in settings and not _has_tpm_2(settings):
         yield OLD_TPM
     snapshots = [name for name in sections if name != "PENDING" and not name.startswith("special:")]
     if snapshots:
-        yield f"the snapshots do not come along: {words(', '.join(snapshots))}"
+        yield f"the snapshots are not imported: {words(', '.join(snapshots))}"
     if "PENDING" in sections:
-        yield "the pending changes (section PENDING) do not come along"
+        yield "the pending changes (section PENDING) are not imported"
     yield from _unrecognized(settings)
     for key, value in settings.items():
         if (what := _LEFT_OUT.get(key.rstrip("0123456789"))) is not None:
@@ -270,7 +276,7 @@ def _unrecognized(settings: Settings) -> Iterator[str]:
             if not _is_disc(value):
                 yield from settings_left_out(_other_options(value, _DISK_OPTIONS), f"disk {key}")
         elif _CARD.fullmatch(key):
-            yield from settings_left_out(_other_options(value, _CARD_OPTIONS), f"card {key}")
+            yield from settings_left_out(_other_options(value, _CARD_OPTIONS), f"interface {key}")
         elif key in _OPTIONS:
             yield from settings_left_out(_other_options(value, _OPTIONS[key]), key)
         elif not (

@@ -35,7 +35,7 @@ def read(data: bytes, root_disk: str = "") -> Machine:
         raise unreadable(f"it has more than {DESCRIPTION_MAX} bytes")
     machine = _of_any_kind(decoded(data))
     if not machine.disks:
-        raise unreadable("it names no disk: make the VM with blixard vm create")
+        raise unreadable("it lists no disk: create the VM with blixard vm create")
     for part in machine.parts:
         if max(len(part.file), len(part.href)) > _PATH_MAX:
             raise unreadable(f"the file name of {part.label} has more than {_PATH_MAX} characters")
@@ -43,8 +43,8 @@ def read(data: bytes, root_disk: str = "") -> Machine:
         machine = _with_root_disk(machine, root_disk)
     if not machine.disks[0].file:
         raise unreadable(
-            f"disk {machine.disks[0].label}, which it boots from, is no file: "
-            "name another root disk with --root-disk"
+            f"the boot disk {machine.disks[0].label} is not a file: choose another root disk with "
+            "--root-disk"
         )
     return machine
 
@@ -55,14 +55,14 @@ def _with_root_disk(machine: Machine, name: str) -> Machine:
     if len(named) != 1:
         labels = ", ".join(disk.label for disk in machine.disks)
         matches = f"{len(named)} disks" if named else "no disk"
-        raise invalid("root_disk", f"'{words(name)}' names {matches}: give one of {labels}")
+        raise invalid("root_disk", f"'{words(name)}' matches {matches}: give one of {labels}")
     others = (disk for disk in machine.disks if disk is not named[0])
     return replace(machine, disks=(named[0], *others), root_disk_guessed=False)
 
 
 def _of_any_kind(text: str) -> Machine:
     if _VMX.search(text):
-        raise unreadable("it is a .vmx file: export the machine as OVF (ovftool NAME.vmx NAME.ovf)")
+        raise unreadable("it is a .vmx file: export the VM as OVF (ovftool NAME.vmx NAME.ovf)")
     if text.startswith("# Disk DescriptorFile"):
         raise unreadable(f"it is the descriptor of a VMDK disk, not of a VM: {BARE_DISK_REMEDY}")
     if not text.lstrip().startswith("<"):
@@ -72,4 +72,6 @@ def _of_any_kind(text: str) -> Machine:
         return ovf.read(root)
     if root.tag == "domain":
         return libvirt_domain.read(root)
-    raise unreadable(f"it begins with <{words(root.tag)}>, not an OVF's <Envelope> or a <domain>")
+    raise unreadable(
+        f"its root element is <{words(root.tag)}>; expected <Envelope> (OVF) or <domain> (libvirt)"
+    )

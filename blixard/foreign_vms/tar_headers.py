@@ -61,22 +61,24 @@ class HeaderParser:
         try:
             header = tarfile.TarInfo.frombuf(block, "utf-8", "surrogateescape")
         except tarfile.HeaderError as error:
-            raise refused(f"is no tar archive, or a damaged one ({error})") from error
+            raise refused(f"is not a tar archive, or is damaged ({error})") from error
         if header.size < 0:
-            raise refused(f"holds {words(header.name)} with a size below zero")
+            raise refused(f"contains {words(header.name)} with a negative size")
         if header.type in _EXTENSIONS:
             self._extension_type = header.type
             self._extension_bytes += len(block) + header.size
             if header.size > _EXTENSION_BYTES_MAX or self._extension_bytes > _EXTENSIONS_BYTES_MAX:
-                raise refused("has extended headers that are too long: pack it with --format=ustar")
+                raise refused(
+                    "has extended headers that are too long: create it with --format=ustar"
+                )
             return Entry(Kind.EXTENSION, "an extended header", header.size)
         self._members += 1
         if self._members > MEMBERS_MAX:
-            raise refused(f"has more than {MEMBERS_MAX} members: pack only the machine's files")
+            raise refused(f"has more than {MEMBERS_MAX} members: include only the VM's files")
         pending, self._pending = self._pending, {}
         name = pending.get(b"path", b"").decode("utf-8", "surrogateescape") or header.name
         if header.issparse() or any(key.startswith(b"GNU.sparse.") for key in pending):
-            raise refused(f"holds {words(name)} as a sparse member: pack it without --sparse")
+            raise refused(f"contains {words(name)} as a sparse member: create it without --sparse")
         size = _decimal(pending[b"size"]) if b"size" in pending else header.size
         if header.isdir() or header.issym() or header.islnk() or header.isdev():
             return Entry(Kind.OTHER, name, 0)
@@ -90,7 +92,7 @@ class HeaderParser:
         elif self._extension_type in _PAX:
             self._pending |= _pax_records(data)
         if (length := len(self._pending.get(b"path", b""))) > _NAME_BYTES_MAX:
-            raise refused(f"holds a name of {length} bytes, which is no plain file name")
+            raise refused(f"contains a file name that is too long ({length} bytes)")
 
 
 def members(read: Callable[[int, int], bytes], size: int) -> Iterator[Member]:
@@ -124,7 +126,7 @@ def first_name(start: bytes) -> str | None:
 
 def cut_short(size: int, name: str) -> BlixardError:
     """Return the error for an archive that ends inside a member."""
-    return refused(f"is cut short: it ends after {size} bytes, in {words(name)}")
+    return refused(f"is truncated: it ends after {size} bytes, in {words(name)}")
 
 
 def _pax_records(data: bytes) -> dict[bytes, bytes]:
@@ -143,5 +145,5 @@ def _pax_records(data: bytes) -> dict[bytes, bytes]:
 
 def _decimal(digits: bytes) -> int:
     if not (digits.isdigit() and len(digits) <= 20):
-        raise refused("is damaged: an extended header has text where a number belongs")
+        raise refused("is damaged: an extended header has an invalid number")
     return int(digits)

@@ -75,7 +75,9 @@ class _BoundedBuilder:
 
 def _refuse_doctype(*_: object) -> None:
     """Reject a DOCTYPE, because it can define entities that expand without limit."""
-    raise unreadable("it has a DOCTYPE, which neither OVF nor libvirt writes: take that out")
+    raise unreadable(
+        "it has a DOCTYPE, which neither OVF tools nor libvirt write: remove the DOCTYPE"
+    )
 
 
 def attribute(element: Element, path: str, name: str, default: str = "") -> str:

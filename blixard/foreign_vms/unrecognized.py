@@ -57,4 +57,4 @@ def settings_left_out(names: Iterable[str], owner: str = "") -> Iterator[str]:
     of_owner = f" of {words(owner)}" if owner else ""
     for start in range(0, len(distinct), _NAMES_PER_LINE):
         line = ", ".join(map(words, distinct[start : start + _NAMES_PER_LINE]))
-        yield f"these settings{of_owner} do not come along: {line}"
+        yield f"these settings{of_owner} are not imported: {line}"

@@ -81,13 +81,13 @@ class Scrub:
         try:
             await self._report()
         except BlixardError as error:
-            _log.warning("cannot report the state of images yet", error=str(error))
+            _log.warning("failed to report the state of the images", error=str(error))
 
     async def _expire(self) -> None:
         try:
             await self._store.expire()
         except BlixardError as error:
-            _log.error("cannot remove what arrived of images", error=str(error))
+            _log.error("failed to remove expired partial images", error=str(error))
 
     async def _due(self) -> Due | None:
         if not self._interval_seconds:
@@ -95,7 +95,7 @@ class Scrub:
         try:
             verified = await self._store.last_verified()
         except BlixardError as error:
-            _log.error("cannot list the images to verify", error=str(error))
+            _log.error("failed to list the images to scrub", error=str(error))
             return None
         self._postponed = {
             sha256: at for sha256, at in self._postponed.items() if sha256 in verified
@@ -124,7 +124,7 @@ class Scrub:
             problem = await self._store.verify(sha256, step=step)
         except BlixardError as error:
             self._postponed[sha256] = self._clock() + RETRY_SECONDS
-            _log.error("cannot verify an image", sha256=sha256, error=str(error))
+            _log.error("failed to verify an image", sha256=sha256, error=str(error))
             return
         self._postponed.pop(sha256, None)
         _log.info(
@@ -142,4 +142,7 @@ def _be_idle() -> None:
         return
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.syscall(ctypes.c_long(number), _WHO_PROCESS, 0, _IDLE) != 0:
-        _log.info("images are verified at normal IO priority", errno=ctypes.get_errno())
+        _log.info(
+            "scrubbing images at normal IO priority because idle priority is unavailable",
+            errno=ctypes.get_errno(),
+        )

@@ -110,7 +110,7 @@ class ImageStore:
         :raises BlixardError: INVALID_ARGUMENT; RESOURCE_EXHAUSTED if the image does not fit.
         """
         if size is not None and size < 0:
-            raise invalid("size", f"{size} bytes is less than none")
+            raise invalid("size", f"the size must not be negative: {size} bytes")
         return await self._begin(size, size or 0, declared_format, expected_sha256, published)
 
     async def import_fd(
@@ -148,7 +148,7 @@ class ImageStore:
 
     async def kept(self, key: str) -> Kept | None:
         """Return the prefix that an interrupted import saved under `key`; see `Published`."""
-        with storage_errors(self.root, "look for what has arrived"):
+        with storage_errors(self.root, "look up an interrupted import"):
             return await in_thread(Keeping(self._layout, key).look)
 
     async def is_archive(self, sha256: str) -> bool:
@@ -191,7 +191,7 @@ class ImageStore:
                     undo=os.close,
                 )
             except FileNotFoundError:
-                return "its file is not there"
+                return "its file is missing"
             try:
                 problem = await rehashed(fd, sha256, progress, step or at_once)
                 stamp = self._layout.verified_stamp(sha256)
@@ -212,7 +212,7 @@ class ImageStore:
     async def is_sound(self, sha256: str) -> bool:
         """Return whether an image exists and is not marked as damaged. The file is not read."""
         path, mark = self.path(sha256), self._layout.damage_mark(sha256)
-        with storage_errors(self.root, f"look for image {sha256}"):
+        with storage_errors(self.root, f"look up image {sha256}"):
             return await in_thread(lambda: path.exists() and not mark.exists())
 
     async def last_verified(self) -> dict[str, float]:
@@ -265,7 +265,7 @@ class ImageStore:
             if await in_thread(mark.exists):
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
-                    f"image {sha256} is damaged: import the same file again, which replaces it",
+                    f"image {sha256} is damaged: import the same file again to replace it",
                 )
             yield path
 
@@ -274,7 +274,7 @@ class ImageStore:
 
         :raises BlixardError: INTERNAL when the disk fails.
         """
-        with storage_errors(self.root, "remove what arrived long ago"):
+        with storage_errors(self.root, "remove expired partial images"):
             await in_thread(lambda: incoming_files.remove_old(self._layout, time.time()))
 
     async def room(self) -> tuple[int, int]:
@@ -418,7 +418,7 @@ def _read_all(layout: Layout) -> tuple[StoredImage, ...]:
         try:
             image = read(layout, path)
         except BlixardError as error:
-            _log.error("image left out of the list: %s", error)
+            _log.error("omitting an unreadable image from the list: %s", error)
             continue
         if image is not None:
             images.append(image)

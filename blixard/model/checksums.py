@@ -68,35 +68,44 @@ def parse(text: str, file_name: str = "", field: str = "checksum") -> Checksums:
     if not entries:
         raise invalid(
             field,
-            f"{text.strip()[:40]!r} holds no checksum: 64 hexadecimal digits (SHA-256) or 128 "
-            "(SHA-512), by themselves, after sha256: or sha512:, or in lines as of SHA256SUMS",
+            f"{text.strip()[:40]!r} contains no checksum: expected 64 hexadecimal digits "
+            "(SHA-256) or 128 (SHA-512), either bare, after sha256: or sha512:, or in lines of a "
+            "SHA256SUMS file",
         )
     names = sorted({name for name, _, _ in entries})
     if len(names) > 1:
         entries = [entry for entry in entries if entry[0] == file_name]
     if not entries:
         listed = ", ".join(repr(name[:80]) for name in names[:_NAMES_SHOWN])
-        about = f"none is {file_name!r}" if file_name else "this one has no name"
+        about = (
+            f"none of them is named {file_name!r}"
+            if file_name
+            else "the file to verify has no name"
+        )
         raise invalid(
             field,
-            f"the list has checksums of {len(names)} files ({listed}"
-            f"{', ...' if len(names) > _NAMES_SHOWN else ''}), and {about}: give its line alone",
+            f"the list has checksums of {len(names)} files "
+            f"({listed}{', ...' if len(names) > _NAMES_SHOWN else ''}), and {about}: give only "
+            "the line for this file",
         )
     for _, stated, digits in entries:
         if _BY_LENGTH.get(len(digits)) is None or stated not in {"", _BY_LENGTH[len(digits)]}:
             raise invalid(
                 field,
-                f"{len(digits)} hexadecimal digits are no {stated or 'checksum'}: SHA-256 has 64, "
-                "SHA-512 has 128",
+                f"{len(digits)} hexadecimal digits are not a valid {stated or 'checksum'}: "
+                "SHA-256 has 64, SHA-512 has 128",
             )
     for kind in ("sha256", "sha512"):
         found_digits = {digits for _, _, digits in entries if _BY_LENGTH[len(digits)] == kind}
         if len(found_digits) > 1:
-            raise invalid(field, f"there are {len(found_digits)} checksums for the file: give one")
+            raise invalid(
+                field,
+                f"there are {len(found_digits)} different checksums for the file: give only one",
+            )
         if found_digits:
             return Checksums(**{kind: found_digits.pop()})
     weak = _BY_LENGTH[len(entries[0][2])].upper()
-    raise invalid(field, f"that is {weak}, which is not taken: give the SHA-256 or the SHA-512")
+    raise invalid(field, f"{weak} checksums are not accepted: give the SHA-256 or the SHA-512")
 
 
 def _entry(line: str) -> tuple[str, str, str] | None:

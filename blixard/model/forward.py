@@ -63,10 +63,12 @@ def _guest_port(value: int, field: str) -> None:
 
 def _host_port(value: int, field: str) -> None:
     if not HOST_PORT_MIN <= value <= PORT_MAX:
-        right = f"{HOST_PORT_MIN} to {PORT_MAX}; those below are the host's own"
+        right = f"{HOST_PORT_MIN} to {PORT_MAX}; lower ports are reserved for the host"
         raise invalid(field, f"{value} is out of range: {right}")
     if value in _RESERVED:
-        raise invalid(field, f"{value} is a port of {_RESERVED[value]}: take another")
+        raise invalid(
+            field, f"port {value} is reserved for {_RESERVED[value]}: choose another port"
+        )
 
 
 def _host_address(value: str, field: str) -> None:
@@ -75,8 +77,10 @@ def _host_address(value: str, field: str) -> None:
     except ValueError:
         address = None
     if address is None or address.is_multicast or "%" in value:
-        right = f"{LOOPBACK} for the host alone, 0.0.0.0 for all who reach it"
-        raise invalid(field, f"{value[:64]!r} is no IP address of a host: {right}")
+        right = (
+            f"use {LOOPBACK} for access from the host only, or 0.0.0.0 to listen on all addresses"
+        )
+        raise invalid(field, f"{value[:64]!r} is not a valid host IP address: {right}")
 
 
 FORWARD: Mapping[str, Rule] = {
@@ -88,7 +92,7 @@ FORWARD: Mapping[str, Rule] = {
 
 def _forwards(value: tuple[Forward, ...], field: str) -> None:
     if len(value) > FORWARDS_MAX:
-        raise invalid(field, f"{len(value)} forwards are too many: at most {FORWARDS_MAX}")
+        raise invalid(field, f"too many port forwards ({len(value)}): at most {FORWARDS_MAX}")
     for index, forward in enumerate(value):
         check_fields(forward, FORWARD, f"{field}[{index}].")
 

@@ -28,9 +28,9 @@ def new(now_ms: int, random: bytes) -> str:
     :raises ValueError: if an argument is out of range.
     """
     if not 0 <= now_ms < 1 << _TIME_BITS:
-        raise ValueError(f"{now_ms} ms is not a Unix time of 48 bits")
+        raise ValueError(f"{now_ms} ms does not fit in a 48-bit Unix timestamp")
     if len(random) != RANDOM_BYTES:
-        raise ValueError(f"{len(random)} random bytes: exactly {RANDOM_BYTES} are needed")
+        raise ValueError(f"got {len(random)} random bytes, expected exactly {RANDOM_BYTES}")
     bits = int.from_bytes(random, "big")
     rand_a = bits >> 68
     rand_b = bits & ((1 << 62) - 1)

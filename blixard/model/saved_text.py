@@ -18,10 +18,10 @@ INVISIBLE = "\u200b\u200e\u200f\u2060\ufeff"
 DASHES = "\u2010\u2011\u2013\u2014\u2212"
 
 _LOOKALIKES = (
-    (QUOTES, "a typographic quote: write a straight one"),
-    (SPACES, "a no-break or other special space: write a plain one"),
+    (QUOTES, "a typographic quote: replace it with a straight quote"),
+    (SPACES, "a no-break or other special space: replace it with a plain space"),
     (INVISIBLE, "an invisible character: delete it"),
-    (DASHES, "a typographic dash: write a plain hyphen"),
+    (DASHES, "a typographic dash: replace it with a plain hyphen"),
 )
 # UTF-32 comes first because its little-endian mark begins with that of UTF-16. Without a mark, the
 # zero bytes in the first characters identify the encoding (RFC 4627, 3); UTF-8 text has none.

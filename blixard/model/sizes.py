@@ -37,7 +37,7 @@ def format_bytes(count: int) -> str:
         tenths = (count * 10 + factor // 2) // factor
         if tenths < 10240 or unit == _UNITS[-1]:
             return f"{_tenths(tenths)} {unit}"
-    raise AssertionError("the last unit takes every size")
+    raise AssertionError("unreachable: the largest unit fits every size")
 
 
 def _tenths(tenths: int) -> str:

@@ -70,7 +70,8 @@ def size(text: str, unit: int = MIB) -> int:
     if name in _DECIMAL:
         right = _UNIT_NAMES[_BYTES[name[0]]]
         raise SpellingError(
-            f"{_shown(text)} could count in 1000s or in 1024s: write {right}, as in {number}{right}"
+            f"{_shown(text)} is ambiguous (powers of 1000 or of 1024): write {right}, as in "
+            f"{number}{right}"
         )
     if name and name not in _BYTES:
         raise SpellingError(f"{_shown(text)}: {found[2]!r} is not a unit: use KiB, MiB, GiB or TiB")
@@ -103,7 +104,7 @@ def exact_duration(text: str, unit: int = 1) -> Fraction:
     if clock := _CLOCK.fullmatch(given):
         first, second = int(clock[1]), int(clock[2])
         raise SpellingError(
-            f"{_shown(text)} could be {first}h{second}m or {first}m{second}s: write one of them"
+            f"{_shown(text)} is ambiguous: write {first}h{second}m or {first}m{second}s"
         )
     parts = list(_PART.finditer(given[:_DURATION_CHARACTERS]))
     whole = "".join(part[0] for part in parts) == given
@@ -112,7 +113,9 @@ def exact_duration(text: str, unit: int = 1) -> Fraction:
         raise SpellingError(f"{_shown(text)} is not a duration: write it like 90s, 1h 30m or 30d")
     for part in parts:
         if part[2] in _OF_CALENDAR:
-            raise SpellingError(f"{_shown(text)}: months and years vary: write days, as in 30d")
+            raise SpellingError(
+                f"{_shown(text)}: months and years vary in length: use days, as in 30d"
+            )
         if part[2] not in _SECONDS:
             raise SpellingError(
                 f"{_shown(text)}: {part[2]!r} is not a unit of time: use s, m, h, d or w"
@@ -138,8 +141,8 @@ def bracketed(place: str) -> str:
     without_port = "%" not in host and _is_ipv6(place)
     if with_port and without_port:
         raise SpellingError(
-            f"{place!r} could be an address with a port or without one: write [{host}]:{port} or "
-            f"[{place}]"
+            f"{place!r} is ambiguous (an address with or without a port): write [{host}]:{port} "
+            f"or [{place}]"
         )
     if with_port:
         return f"[{host}]:{port}"
@@ -179,7 +182,8 @@ def _whole(amount: Fraction, text: str, unit: str) -> int:
 def _refuse_comma(text: str) -> None:
     if _COMMA.search(text):
         raise SpellingError(
-            f"{_shown(text)}: the comma could mark thousands or a fraction: write 1500 or 1.5"
+            f"{_shown(text)}: the comma could be a thousands separator or a decimal mark: write "
+            "1500 or 1.5"
         )
 
 

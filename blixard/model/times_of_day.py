@@ -54,9 +54,9 @@ def _time(text: str) -> str:
         raise SpellingError(f"{shown(text)} is not a time of day: write it like 02:30 or 2:30 pm")
     hour, minute = int(found["hour"]), int(found["minute"] or 0)
     if (hour, minute, found["half"]) == (24, 0, None):
-        raise SpellingError(f"{shown(text)} could be of two days: write 00:00, when a day begins")
+        raise SpellingError(f"{shown(text)} is ambiguous: write 00:00 for the start of a day")
     if minute > 59 or hour not in (range(1, 13) if found["half"] else range(24)):
-        raise SpellingError(f"{shown(text)} is on no clock: 00:00 to 23:59, or 12 am to 11:59 pm")
+        raise SpellingError(f"{shown(text)} is out of range: 00:00 to 23:59, or 12 am to 11:59 pm")
     if found["half"]:
         hour = hour % 12 + (12 if found["half"] == "p" else 0)
     return f"{hour:02}:{minute:02}"
@@ -73,7 +73,8 @@ def _days(text: str) -> Iterable[int]:
 def _day(word: str, text: str) -> int:
     if word.isdecimal():
         raise SpellingError(
-            f"{shown(text)}: weeks are counted from Sunday or from Monday: write the name, as mon"
+            f"{shown(text)} is ambiguous, because a week can start on Sunday or on Monday: write "
+            "the name of the day, such as mon"
         )
     for number, day in enumerate(_DAYS):
         if len(word) >= 2 and f"{day}s".startswith(word):

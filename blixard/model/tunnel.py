@@ -32,5 +32,5 @@ class TunnelOffer(Value, frozen=True):
         """
         if not 0 < self.port <= _PORT_MAX:
             raise BlixardError(
-                Code.UNAVAILABLE, f"{self.node} offers port {self.port}, which there is not"
+                Code.UNAVAILABLE, f"node {self.node} offered an invalid port: {self.port}"
             )

@@ -46,7 +46,7 @@ DISK_SERIAL_BYTES = 20
 def shown(value: str) -> str:
     """Format a value for an error message: escaped, and truncated if it is long."""
     text = ascii(value[:_VALUE_SHOWN])
-    return text if len(value) <= _VALUE_SHOWN else f"{text} (cut, {len(value)} characters)"
+    return text if len(value) <= _VALUE_SHOWN else f"{text} (truncated, {len(value)} characters)"
 
 
 def _match(pattern: re.Pattern[str], field: str, value: str, right: str) -> None:
@@ -62,14 +62,15 @@ def vm_name(value: str, field: str = "name") -> None:
         _DNS_LABEL,
         field,
         value,
-        "1 to 63 lower-case letters, digits and hyphens, a letter or digit first and last",
+        "1 to 63 lower-case letters, digits and hyphens, starting and ending with a letter or "
+        "digit",
     )
 
 
 def hostname(value: str, field: str = "hostname") -> None:
     """Raise INVALID_ARGUMENT unless the value is a host name: DNS labels joined by dots."""
     limit = BY_NAME["hostname"].maximum
-    right = f"a DNS name in lower case of at most {limit} characters"
+    right = f"a lower-case DNS name of at most {limit} characters"
     if len(value) > limit:
         raise invalid(field, f"{shown(value)} is not valid: {right}")
     _match(_DNS_NAME, field, value, right)
@@ -81,11 +82,11 @@ def image_name(value: str, field: str = "name") -> None:
         _IMAGE_NAME,
         field,
         value,
-        "1 to 63 lower-case letters, digits, dots, hyphens and underscores, "
-        "a letter or digit first and last",
+        "1 to 63 lower-case letters, digits, dots, hyphens and underscores, starting and ending "
+        "with a letter or digit",
     )
     if value == "sha256":
-        raise invalid(field, "'sha256' is not a name: sha256:HEX refers to an image's content")
+        raise invalid(field, "'sha256' is reserved: sha256:HEX refers to an image by its content")
 
 
 def image_version(value: str, field: str = "version") -> None:
@@ -94,8 +95,8 @@ def image_version(value: str, field: str = "version") -> None:
         _IMAGE_VERSION,
         field,
         value,
-        "1 to 63 letters, digits, dots, hyphens, plus signs and underscores, "
-        "a letter or digit first and last",
+        "1 to 63 letters, digits, dots, hyphens, plus signs and underscores, starting and ending "
+        "with a letter or digit",
     )
 
 
@@ -134,13 +135,13 @@ def string_map(
     :raises BlixardError: INVALID_ARGUMENT.
     """
     if len(value) > entries:
-        raise invalid(field, f"{len(value)} entries are too many: at most {entries}")
+        raise invalid(field, f"too many entries ({len(value)}): at most {entries}")
     for key, item in value.items():
         if not _KEY.fullmatch(key):
             raise invalid(
                 field,
-                f"key {shown(key)} is not valid: 1 to 128 letters, digits, dots, slashes, "
-                "hyphens and underscores, a letter or digit first and last",
+                f"key {shown(key)} is not valid: 1 to 128 letters, digits, dots, slashes, hyphens "
+                "and underscores, starting and ending with a letter or digit",
             )
         _text(f"{field}.{key}", item, bytes_max, multiline=False)
 
@@ -154,10 +155,10 @@ def _text(field: str, value: str, bytes_max: int, *, multiline: bool) -> None:
     try:
         size = len(value.encode())
     except UnicodeEncodeError as error:  # the text may be secret, so do not quote it
-        where = f"the character at position {error.start} is half of a surrogate pair"
-        raise invalid(field, f"must be text that UTF-8 can hold: {where}") from None
+        where = f"the character at position {error.start} is an unpaired surrogate"
+        raise invalid(field, f"must be text that can be encoded as UTF-8: {where}") from None
     if size > bytes_max:
-        raise invalid(field, f"{size} bytes are too many: at most {bytes_max}")
+        raise invalid(field, f"too long ({size} bytes): at most {bytes_max}")
     if multiline:
         if "\0" in value:
             raise invalid(field, "must be text without NUL characters")
@@ -179,8 +180,8 @@ def network_name(value: str, field: str = "network") -> None:
         NETWORK_NAME,
         field,
         value,
-        "user, nat, or the name of a configured network, which has 1 to 32 lower-case letters, "
-        "digits and hyphens, a letter or digit first and last",
+        "user, nat, or the name of a configured network (1 to 32 lower-case letters, digits and "
+        "hyphens, starting and ending with a letter or digit)",
     )
 
 
@@ -194,7 +195,7 @@ def mac(value: str, field: str = "mac") -> None:
         raise invalid(field, f"{value} is a multicast address: make the first pair even")
     if value == "00:00:00:00:00:00" or value.startswith("fe:"):
         # libvirt derives the MAC of the host-side device by setting the first byte to fe.
-        raise invalid(field, f"{value} is reserved: take one like 52:54:00:12:34:56")
+        raise invalid(field, f"{value} is reserved: choose an address like 52:54:00:12:34:56")
 
 
 def nat_address(value: str, field: str = "address") -> None:
@@ -206,7 +207,7 @@ def nics(value: tuple[NicSpec, ...], field: str) -> None:
     """Raise INVALID_ARGUMENT unless a VM's network interfaces are valid."""
     limit = BY_NAME["nics"].maximum
     if len(value) > limit:
-        raise invalid(field, f"{len(value)} interfaces are too many: at most {limit}")
+        raise invalid(field, f"too many interfaces ({len(value)}): at most {limit}")
     seen: set[str] = set()
     for position, nic in enumerate(value):
         where = f"{field}[{position}]"
@@ -214,22 +215,23 @@ def nics(value: tuple[NicSpec, ...], field: str) -> None:
         if nic.address and nic.network != NAT_NETWORK:
             raise invalid(
                 f"{where}.address",
-                f"network {nic.network} is not the cluster's to give addresses on: only nat is",
+                f"the cluster assigns addresses only on network nat, not on network {nic.network}",
             )
         if nic.forwards and nic.network != NAT_NETWORK:
             raise invalid(
-                f"{where}.forwards", f"ports are forwarded on network nat, not {nic.network}"
+                f"{where}.forwards",
+                f"ports can be forwarded only on network nat, not on network {nic.network}",
             )
         ports = (("forwards", f"port {forward.host_port}") for forward in nic.forwards or ())
         for name, value_ in (("mac", nic.mac), ("address", nic.address or ""), *ports):
             if value_ and value_ in seen:
-                raise invalid(f"{where}.{name}", f"{value_} is given twice: each has its own")
+                raise invalid(f"{where}.{name}", f"{value_} is given twice: it must be unique")
             seen.add(value_)
 
 
 def _networks(value: tuple[str, ...], field: str) -> None:
     if len(value) > (limit := BY_NAME["nics"].maximum):
-        raise invalid(field, f"{len(value)} networks are too many: at most {limit}")
+        raise invalid(field, f"too many networks ({len(value)}): at most {limit}")
     for index, name in enumerate(value):
         network_name(name, f"{field}[{index}]")
 
@@ -241,7 +243,9 @@ def tenant(value: str, field: str = "tenant", *, shared: bool = False) -> None:
     """
     vm_name(value, field)
     if value == SHARED and not shared:
-        raise invalid(field, f"'{SHARED}' is for images alone, which are then everybody's to use")
+        raise invalid(
+            field, f"tenant '{SHARED}' can own only images, which all tenants can then use"
+        )
 
 
 def volume_name(value: str, field: str = "name") -> None:
@@ -259,7 +263,7 @@ def disks(value: tuple[DiskSpec, ...], field: str) -> None:
     """Raise INVALID_ARGUMENT unless a VM's list of volumes is valid."""
     limit = BY_NAME["disks"].maximum
     if len(value) > limit:
-        raise invalid(field, f"{len(value)} disks are too many: at most {limit}")
+        raise invalid(field, f"too many disks ({len(value)}): at most {limit}")
     seen: dict[str, str] = {}
     for position, disk in enumerate(value):
         where = f"{field}[{position}]"
@@ -269,7 +273,10 @@ def disks(value: tuple[DiskSpec, ...], field: str) -> None:
             problem = (
                 "it is given twice"
                 if other == disk.volume
-                else f"in the guest it would look like {other}: both begin with {serial}"
+                else (
+                    f"the guest could not distinguish it from {other}: both names begin with "
+                    f"{serial}"
+                )
             )
             raise invalid(f"{where}.volume", f"{shown(disk.volume)} is not valid here: {problem}")
         seen[serial] = disk.volume
@@ -290,14 +297,15 @@ def placement(value: PlacementSpec, field: str) -> None:
             if name in getattr(value, together):
                 raise invalid(
                     f"{field}.{apart}",
-                    f"{name} is in {together} as well: no two VMs can be both apart and together",
+                    f"{name} is also listed in {together}: a group cannot have both affinity and "
+                    "anti-affinity",
                 )
 
 
 def _groups(value: tuple[str, ...], field: str) -> None:
     limit = BY_NAME["placement"].maximum
     if len(value) > limit:
-        raise invalid(field, f"{len(value)} groups are too many: at most {limit}")
+        raise invalid(field, f"too many groups ({len(value)}): at most {limit}")
     for index, name in enumerate(value):
         vm_name(name, f"{field}[{index}]")
         if name in value[:index]:
@@ -309,7 +317,9 @@ def mask(names: Iterable[str], field: str = "update_mask") -> None:
     for name in names:
         if name not in BY_NAME or name == "name":
             known = [row.name for row in FIELDS if row.name != "name"]
-            raise invalid(field, f"{shown(name)} is not a field: one of {', '.join(known)}")
+            raise invalid(
+                field, f"{shown(name)} is not a field: expected one of {', '.join(known)}"
+            )
 
 
 def vm_spec(spec: VmSpec, given: frozenset[str]) -> None:

@@ -73,12 +73,14 @@ def read_header(block: bytes) -> tuple[str, int]:
     try:
         member = tarfile.TarInfo.frombuf(block, "utf-8", "surrogateescape")
     except tarfile.HeaderError as error:
-        raise refused(f"is no tar archive, or a damaged one ({error})") from error
+        raise refused(f"is not a tar archive, or is damaged ({error})") from error
     name = shown(member.name.encode("utf-8", "replace").decode())
     if not member.isreg() or member.issparse() or member.linkname:
-        raise refused(f"holds {name}, which is no plain file: only {_members()} belong in it")
+        raise refused(
+            f"contains {name}, which is not a regular file: only {_members()} are allowed"
+        )
     if member.size < 0:
-        raise refused(f"holds {name} with a size below zero")
+        raise refused(f"contains {name} with a negative size")
     return member.name, member.size
 
 
@@ -93,10 +95,10 @@ def read_sums(data: bytes) -> dict[str, str]:
     for line in data.decode("ascii", "replace").splitlines():
         match = _LINE.fullmatch(line)
         if match is None or match[2] in found:
-            raise refused(f"has a {SUMS} that is not in the form of sha256sum: {shown(line)}")
+            raise refused(f"has a {SUMS} that is not in the format of sha256sum: {shown(line)}")
         found[match[2]] = match[1]
     if len(found) != 2 or MANIFEST not in found:
-        raise refused(f"has a {SUMS} without the sums of {MANIFEST} and one disk, or with others")
+        raise refused(f"has a {SUMS} that does not list exactly {MANIFEST} and one disk")
     return found
 
 
@@ -105,15 +107,15 @@ def read_manifest(data: bytes) -> Manifest:
     try:
         manifest = msgspec.json.decode(data, type=Manifest)
     except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
-        raise refused(f"has a {MANIFEST} that is not understood: {shown(str(error))}") from error
+        raise refused(f"has an invalid {MANIFEST}: {shown(str(error))}") from error
     if manifest.kind != KIND:
         raise refused(f"is of kind {shown(manifest.kind)}, not {KIND}")
     if manifest.version != VERSION:
         raise refused(f"has version {manifest.version}; this node reads version {VERSION}")
     if manifest.spec.image or manifest.spec.user_data:
-        raise refused(f"has a {MANIFEST} with an image or user-data, which belong elsewhere")
+        raise refused(f"has a {MANIFEST} that contains an image or user-data, which is not allowed")
     if manifest.boot_state and tpm_in(manifest.boot_state.tpm) != manifest.boot_state.tpm:
-        raise refused(f"has a {MANIFEST} with a TPM's state that swtpm did not write")
+        raise refused(f"has a {MANIFEST} whose TPM state is not in the format of swtpm")
     return manifest
 
 

@@ -97,12 +97,12 @@ def _check_dropped(keys: tuple[str, ...], field: str) -> None:
 def _check_id(value: str, field: str) -> None:
     if not re.fullmatch(ID_PATTERN, value):
         example = "20270131-020000-5f3a9c01"
-        raise invalid(field, f"{shown(value)} is not the id of a backup, which is like {example}")
+        raise invalid(field, f"{shown(value)} is not a backup ID: expected an ID like {example}")
 
 
 def _check_ids(value: tuple[str, ...], field: str) -> None:
     if len(value) > IDS_MAX:
-        raise invalid(field, f"{len(value)} are too many: at most {IDS_MAX}")
+        raise invalid(field, f"too many backup IDs ({len(value)}): at most {IDS_MAX}")
     for given_id in value:
         _check_id(given_id, field)
 

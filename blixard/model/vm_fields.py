@@ -87,7 +87,7 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="description",
         type=FieldType.STRING,
-        help="Free text for people.",
+        help="Free-form description of the VM.",
         example="front end of the shop",
         change=Change.LIVE,
         default="",
@@ -96,7 +96,7 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="labels",
         type=FieldType.STRING_MAP,
-        help="Key-value pairs to select VMs by; a given mapping replaces the old one.",
+        help="Key-value pairs for selecting VMs. A given mapping replaces the existing labels.",
         example="{role: web, stage: prod}",
         change=Change.LIVE,
         maximum=64,
@@ -104,9 +104,11 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="image",
         type=FieldType.STRING,
-        help="Image of the root disk: NAME, NAME:VERSION or sha256:HEX. "
-        "A name alone means the newest version that is the VM's tenant's or shared, when the VM is "
-        "created.",
+        help=(
+            "Image of the root disk: NAME, NAME:VERSION or sha256:HEX. A name without a version "
+            "selects the newest version that belongs to the VM's tenant or is shared, at the time "
+            "the VM is created."
+        ),
         example="tiny-debian:1",
         change=Change.NEVER,
         minimum=1,
@@ -116,7 +118,10 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="vcpus",
         type=FieldType.INTEGER,
-        help="Number of virtual CPUs. A running guest takes up more at once, up to max_vcpus.",
+        help=(
+            "Number of virtual CPUs. An increase up to max_vcpus applies to a running guest "
+            "immediately."
+        ),
         example="2",
         change=Change.REBOOT,
         redefines=True,
@@ -128,7 +133,10 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="memory_mib",
         type=FieldType.INTEGER,
-        help="Memory of the guest. A running guest follows at once, up to max_memory_mib.",
+        help=(
+            "Memory of the guest. A change up to max_memory_mib applies to a running guest "
+            "immediately."
+        ),
         example="2048",
         change=Change.REBOOT,
         redefines=True,
@@ -140,8 +148,10 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="disk_mib",
         type=FieldType.INTEGER,
-        help="Size of the root disk; at least the image's. It can grow, which a running guest "
-        "sees at once, and never shrinks.",
+        help=(
+            "Size of the root disk, at least the size of the image. The disk can grow but not "
+            "shrink. A running guest sees the new size immediately."
+        ),
         example="20480",
         change=Change.LIVE,
         unit="MiB",
@@ -151,14 +161,16 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="nics",
         type=FieldType.NIC_LIST,
-        help="Network interfaces. Network 'user' reaches out through the host and takes no "
-        "connections from outside. 'nat' reaches out too, its VMs reach each other, and the host "
-        "reaches them. Others are bridges that the node's configuration names. A MAC is unique in "
-        "the cluster; one that is not given is the one that the interface at this place has, or "
-        "drawn. So is the IPv4 address on 'nat', which the guest gets by DHCP and keeps when the "
-        "VM moves. Forwards are TCP ports of its host, on 127.0.0.1 by default, that "
-        "lead to an interface on 'nat'. "
-        "A running guest gets and loses interfaces at once.",
+        help=(
+            "Network interfaces. Network 'user' allows only outbound connections through the "
+            "host. Network 'nat' also lets its VMs reach each other, and lets the host reach "
+            "them. Other networks are bridges named in the node's configuration. A MAC address is "
+            "unique in the cluster; if it is omitted, the interface at that position keeps its "
+            "address, or an address is generated. The same applies to the IPv4 address on 'nat', "
+            "which the guest gets by DHCP and keeps when the VM migrates. Forwards are TCP ports "
+            "of the host, on 127.0.0.1 by default, that are forwarded to an interface on 'nat'. "
+            "Interfaces are added to and removed from a running guest immediately."
+        ),
         example="[{network: user}]",
         change=Change.LIVE,
         default_text="one interface on network 'user'",
@@ -178,8 +190,11 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="user_data",
         type=FieldType.STRING,
-        help="cloud-init user-data, read by the guest at its first boot, and again after "
-        "'cloud-init clean' in it. Kept encrypted, and shown as a fingerprint only.",
+        help=(
+            "cloud-init user-data. The guest reads it at the first boot, and again after "
+            "'cloud-init clean' is run in the guest. It is stored encrypted and shown only as a "
+            "fingerprint."
+        ),
         example="#cloud-config\nusers: []\n",
         change=Change.FIRST_BOOT,
         default="",
@@ -191,7 +206,10 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="network_config",
         type=FieldType.STRING,
-        help="cloud-init network-config (version 1 or 2) in place of the image's own.",
+        help=(
+            "cloud-init network-config (version 1 or 2), which replaces the image's network "
+            "configuration."
+        ),
         example="version: 2\nethernets: {}\n",
         change=Change.NEVER,
         default="",
@@ -200,7 +218,7 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="firmware",
         type=FieldType.CHOICE,
-        help="What starts the boot loader: bios or uefi. The image must suit it.",
+        help="Firmware of the guest: bios or uefi. The image must support it.",
         example="uefi",
         change=Change.REBOOT,
         default=Firmware.BIOS,
@@ -208,7 +226,10 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="graphics",
         type=FieldType.CHOICE,
-        help="The guest's screen: none, or vnc, which is reached through the cluster alone.",
+        help=(
+            "Graphical display of the guest: none or vnc. The display is accessible only through "
+            "the cluster."
+        ),
         example="vnc",
         change=Change.REBOOT,
         default=Graphics.NONE,
@@ -216,7 +237,7 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="max_vcpus",
         type=FieldType.INTEGER,
-        help="How many virtual CPUs the guest can have without a restart.",
+        help="Maximum number of virtual CPUs that the guest can have without a restart.",
         example="4",
         change=Change.REBOOT,
         unit="CPUs",
@@ -226,7 +247,10 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="max_memory_mib",
         type=FieldType.INTEGER,
-        help="How much memory the guest can have without a restart. The node must hold it.",
+        help=(
+            "Maximum memory that the guest can have without a restart. The node must have this "
+            "much memory."
+        ),
         example="4096",
         change=Change.REBOOT,
         unit="MiB",
@@ -236,10 +260,12 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="disks",
         type=FieldType.DISK_LIST,
-        help="Volumes to attach as further disks, which the guest finds as "
-        "/dev/disk/by-id/virtio-NAME (20 characters of the name). One that does not exist is made, "
-        "with the size given. The given list replaces the old one; a volume that is left out is "
-        "detached and kept.",
+        help=(
+            "Volumes to attach as additional disks. The guest sees each as "
+            "/dev/disk/by-id/virtio-NAME (the first 20 characters of the name). A volume that "
+            "does not exist is created with the given size. The given list replaces the existing "
+            "list; an omitted volume is detached but not deleted."
+        ),
         example="[{volume: data, size_mib: 10240}]",
         change=Change.LIVE,
         default_text="none",
@@ -249,8 +275,11 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="cdrom",
         type=FieldType.STRING,
-        help="Image in the CD-ROM drive: NAME, NAME:VERSION or sha256:HEX of a raw image (an "
-        "ISO file). Empty: no disc. The guest boots from it where its root disk does not boot.",
+        help=(
+            "Image in the CD-ROM drive: NAME, NAME:VERSION or sha256:HEX of a raw image (an ISO "
+            "file). Empty: no disc. The guest boots from the disc if its root disk is not "
+            "bootable."
+        ),
         example="debian-netinst:13.1",
         change=Change.LIVE,
         default="",
@@ -260,8 +289,10 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="autostart",
         type=FieldType.CHOICE,
-        help="Whether the VM starts when its host has booted: previous (if it was on before), "
-        "always or never.",
+        help=(
+            "Whether the VM starts after its host boots: previous (if it was running before), "
+            "always or never."
+        ),
         example="always",
         change=Change.LIVE,
         default=Autostart.PREVIOUS,
@@ -270,8 +301,10 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="autostart_order",
         type=FieldType.INTEGER,
-        help="When its host has booted, VMs with a lower number start first, and those with the "
-        "same one together.",
+        help=(
+            "Start order after the host boots. VMs with a lower number start first, and VMs with "
+            "the same number start together."
+        ),
         example="10",
         change=Change.LIVE,
         default=0,
@@ -281,8 +314,10 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="autostart_delay_seconds",
         type=FieldType.INTEGER,
-        help="When its host has booted, those with a higher autostart_order wait so long after "
-        "this VM has started.",
+        help=(
+            "Delay after a host boot between the start of this VM and the start of VMs with a "
+            "higher autostart_order."
+        ),
         example="30",
         change=Change.LIVE,
         unit="seconds",
@@ -293,10 +328,13 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="placement",
         type=FieldType.PLACEMENT,
-        help="Which nodes the VM may be on. VMs of a tenant that name the same group in apart are "
-        "on different nodes, those that name it in together on one; in prefer_apart and "
-        "prefer_together that is a wish, which holds where it can. node_labels are labels that its "
-        "node must have. A change moves no VM that is there.",
+        help=(
+            "Placement constraints. VMs of a tenant that list the same group in apart run on "
+            "different nodes (anti-affinity), and VMs that list the same group in together run on "
+            "one node (affinity). prefer_apart and prefer_together are preferences that apply "
+            "when possible. node_labels are labels that the node must have. A change does not "
+            "migrate an existing VM."
+        ),
         example="{apart: [web], node_labels: {disk: ssd}}",
         change=Change.LIVE,
         default_text="any node",
@@ -306,9 +344,12 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="os",
         type=FieldType.CHOICE,
-        help="What the guest runs. A new Windows VM gets 2 CPUs, 4 GiB, UEFI, a screen, SATA, "
-        "e1000e, local time and Hyper-V features, windows-11 a TPM and secure boot too, except "
-        "where something else is given. A later change sets nothing.",
+        help=(
+            "Operating system of the guest. Unless specified otherwise, a new Windows VM gets 2 "
+            "CPUs, 4 GiB, UEFI, a display, SATA, e1000e, local time and Hyper-V features, and "
+            "windows-11 also gets a TPM and secure boot. Changing this field later does not "
+            "change other fields."
+        ),
         example="windows-11",
         change=Change.LIVE,
         default=GuestOs.OTHER,
@@ -317,8 +358,10 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="disk_bus",
         type=FieldType.CHOICE,
-        help="How the root disk and the volumes are connected: virtio, scsi (virtio-scsi), or "
-        "sata, which needs no driver and takes volumes only while the VM is off.",
+        help=(
+            "Bus of the root disk and the volumes: virtio, scsi (virtio-scsi) or sata. sata needs "
+            "no driver, but volumes can be attached only while the VM is stopped."
+        ),
         example="sata",
         change=Change.REBOOT,
         default=DiskBus.VIRTIO,
@@ -327,7 +370,7 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="nic_model",
         type=FieldType.CHOICE,
-        help="What the network cards are: virtio, e1000, e1000e, vmxnet3 or rtl8139.",
+        help="Model of the network interfaces: virtio, e1000, e1000e, vmxnet3 or rtl8139.",
         example="e1000e",
         change=Change.REBOOT,
         default=NicModel.VIRTIO,
@@ -336,7 +379,7 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="clock",
         type=FieldType.CHOICE,
-        help="What the hardware clock shows: utc, or local, the time of its node's zone.",
+        help="Time base of the hardware clock: utc, or local for the node's time zone.",
         example="local",
         change=Change.REBOOT,
         default=GuestClock.UTC,
@@ -345,8 +388,10 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="tpm",
         type=FieldType.BOOLEAN,
-        help="A TPM 2.0, whose keys stay with the VM. It cannot be taken away again, and a VM that "
-        "has one takes no snapshots.",
+        help=(
+            "Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later, and a "
+            "VM with a TPM does not support snapshots."
+        ),
         example="true",
         change=Change.REBOOT,
         default=False,
@@ -355,8 +400,11 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="secure_boot",
         type=FieldType.BOOLEAN,
-        help="UEFI starts only loaders that Microsoft or Debian has signed. With and without it "
-        "the firmware has separate variables, boot entries among them.",
+        help=(
+            "Enable UEFI secure boot, which starts only boot loaders signed by Microsoft or "
+            "Debian. The firmware keeps separate variables, including boot entries, with and "
+            "without secure boot."
+        ),
         example="true",
         change=Change.REBOOT,
         default=False,
@@ -365,7 +413,7 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="hyperv",
         type=FieldType.BOOLEAN,
-        help="Hyper-V features, with which Windows runs faster and keeps its time.",
+        help="Enable Hyper-V features, which improve the performance and timekeeping of Windows.",
         example="true",
         change=Change.REBOOT,
         default=False,
@@ -374,8 +422,11 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="drivers",
         type=FieldType.STRING,
-        help="Image in a second CD-ROM drive, as for cdrom: drivers for an installer. The guest "
-        "never boots from it, and gets the drive at its next start. Empty: no disc.",
+        help=(
+            "Image with drivers for an installer, in a second CD-ROM drive. Same format as cdrom. "
+            "The guest never boots from this drive, and gets the drive at its next start. Empty: "
+            "no disc."
+        ),
         example="virtio-win:0.1.271",
         change=Change.LIVE,
         default="",
@@ -386,20 +437,24 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="protect",
         type=FieldType.PROTECT,
-        help="How many other nodes keep a copy of the VM's disks, from which it can be recovered, "
-        "and how often they get what has changed: each minute unless every_seconds says otherwise. "
-        "0 copies removes them.",
+        help=(
+            "Replication of the VM's disks for failover. copies is the number of replicas on "
+            "other nodes; 0 removes the replicas. every_seconds is the replication interval, one "
+            "minute by default."
+        ),
         example="{copies: 1, every_seconds: 60}",
         change=Change.LIVE,
-        default_text="no copies",
+        default_text="no replicas",
         maximum=COPIES_MAX,
         changes_from_level=PROTECT_LEVEL,
     ),
     Field(
         name="quiesce_replicas",
         type=FieldType.CHOICE,
-        help="Whether the guest agent freezes the file systems each time a replica is renewed: "
-        "auto (if the agent answers) or never (replicas are crash-consistent).",
+        help=(
+            "Whether the guest agent freezes the file systems each time a replica is updated: "
+            "auto (if the agent responds) or never (replicas are crash-consistent)."
+        ),
         example="auto",
         change=Change.LIVE,
         default=Quiesce.NEVER,
@@ -408,8 +463,10 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="quiesce_backups",
         type=FieldType.CHOICE,
-        help="Whether the guest agent freezes the file systems for a backup: auto (if the agent "
-        "answers) or never (backups are crash-consistent).",
+        help=(
+            "Whether the guest agent freezes the file systems for a backup: auto (if the agent "
+            "responds) or never (backups are crash-consistent)."
+        ),
         example="never",
         change=Change.LIVE,
         default=Quiesce.AUTO,

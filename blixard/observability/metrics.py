@@ -43,20 +43,20 @@ class Metrics:
         build.info({"version": version, "node": node})
         self.requests = Counter(
             "blixard_requests_total",
-            "API requests answered, by result code.",
+            "API requests handled, by result code.",
             ("wire", "service", "method", "code"),
             registry=self.registry,
         )
         self.request_seconds = Histogram(
             "blixard_request_seconds",
-            "Time from a request's arrival to the end of its answer.",
+            "Time from the arrival of a request to the end of its response.",
             ("wire", "service", "method"),
             buckets=_REQUEST_SECONDS,
             registry=self.registry,
         )
         self.peers_refused = Counter(
             "blixard_peers_refused_total",
-            "Callers turned away by the listener for members, by reason.",
+            "Connections rejected by the cluster listener, by reason.",
             ("reason",),
             registry=self.registry,
         )
@@ -79,7 +79,7 @@ class Metrics:
         )
         self.vms = Gauge(
             "blixard_vms",
-            "VMs of the whole cluster by state; the earlier name of blixard_cluster_vms.",
+            "VMs in the cluster by state; the former name of blixard_cluster_vms.",
             ("state",),
             registry=self.registry,
         )
@@ -89,12 +89,12 @@ class Metrics:
         self.backup_stores = BackupStoreMetrics(self.registry)
         self.images_damaged = Gauge(
             "blixard_images_damaged",
-            "Images of which this node's copy is damaged or gone.",
+            "Images whose replica on this node is damaged or missing.",
             registry=self.registry,
         )
         self.image_scrub_bytes = Counter(
             "blixard_image_scrub_bytes_total",
-            "Bytes of stored images read again to find damage.",
+            "Bytes of stored images read by scrubs.",
             registry=self.registry,
         )
         self.image_transfers = ImageTransferMetrics(self.registry)
@@ -150,24 +150,24 @@ class ClusterMetrics(Collector):
         self._images = self._image_bytes = 0
         self.vms = Gauge(
             "blixard_cluster_vms",
-            "VMs of the whole cluster by state.",
+            "VMs in the cluster by state.",
             ("state",),
             registry=registry,
         )
         self._operations = Gauge(
             "blixard_cluster_operations",
-            "Operations that the cluster keeps, by kind and state.",
+            "Operations in the cluster state, by kind and state.",
             ("kind", "state"),
             registry=registry,
         )
         self.old_disks = Gauge(
             "blixard_cluster_old_disks",
-            "Old disks that recovered VMs have left, until somebody deletes them.",
+            "Old disks left by failovers and not yet deleted.",
             registry=registry,
         )
         self.old_disk_bytes = Gauge(
             "blixard_cluster_old_disk_bytes",
-            "Bytes of old disks, as far as their nodes have told.",
+            "Bytes of old disks, as reported by their nodes.",
             registry=registry,
         )
         self.split_brains = Gauge(
@@ -188,8 +188,11 @@ class ClusterMetrics(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """Yield the image metrics under both their current and their former names."""
-        images, size = "Images of the whole cluster", "Bytes of the cluster's images, each once"
-        earlier = "; the earlier name of blixard_cluster_"
+        images, size = (
+            "Images in the cluster",
+            "Total bytes of the cluster's images, not counting replicas",
+        )
+        earlier = "; the former name of blixard_cluster_"
         yield GaugeMetricFamily("blixard_cluster_images", f"{images}.", self._images)
         yield GaugeMetricFamily("blixard_cluster_image_bytes", f"{size}.", self._image_bytes)
         # Untyped: the metric is not a counter, and a gauge's name must not end in _total.
@@ -204,26 +207,30 @@ class NodeMetrics:
 
     def __init__(self, registry: CollectorRegistry) -> None:
         gauge = partial(Gauge, registry=registry)
-        self._vms = gauge("blixard_node_vms", "VMs of this node by state.", ("state",))
+        self._vms = gauge("blixard_node_vms", "VMs on this node by state.", ("state",))
         self.store_used = gauge(
-            "blixard_store_used_bytes", "Bytes that images take on this node's disk."
+            "blixard_store_used_bytes", "Disk space used by images on this node, in bytes."
         )
         self.store_free = gauge(
             "blixard_store_free_bytes",
-            "Bytes that more images may take here, by the disk and by p2p.max_cache_size_gb.",
+            "Bytes available for more images on this node, limited by the disk and by "
+            "p2p.max_cache_size_gb.",
         )
-        self.leads = gauge("blixard_consensus_is_leader", "1 where this node leads, else 0.")
+        self.leads = gauge(
+            "blixard_consensus_is_leader", "1 if this node is the leader, otherwise 0."
+        )
         self.has_leader = gauge(
-            "blixard_consensus_has_leader", "1 where this node knows who leads, else 0."
+            "blixard_consensus_has_leader", "1 if this node knows the current leader, otherwise 0."
         )
         self.certificate_end = gauge(
             "blixard_certificate_end_timestamp_seconds",
-            "Unix time at which this node's certificate ends, and that of the CA.",
+            "Unix time at which this node's certificate or the CA certificate expires.",
             ("certificate",),
         )
         self.clock_offset = gauge(
             "blixard_clock_offset_seconds",
-            "How far a member's clock is ahead of those of most voters, as this node has heard.",
+            "Offset of a member's clock from the majority of voters, as observed by this node; "
+            "positive if ahead.",
             ("member",),
         )
 
@@ -245,19 +252,19 @@ class ImageTransferMetrics:
     def __init__(self, registry: CollectorRegistry) -> None:
         self.bytes = Counter(
             "blixard_image_transfer_bytes_total",
-            "Bytes of images that came from other nodes, by what carried them.",
+            "Bytes of images received from other nodes, by transport.",
             ("carrier",),
             registry=registry,
         )
         self.ended = Counter(
             "blixard_image_transfers_total",
-            "Transfers of images to this node that have ended, by how.",
+            "Finished image transfers to this node, by final phase.",
             ("phase",),
             registry=registry,
         )
         self.refused = Counter(
             "blixard_image_lanes_refused_total",
-            "Connections refused where other nodes fetch images, by reason.",
+            "Connections rejected by the image transfer listener, by reason.",
             ("reason",),
             registry=registry,
         )
@@ -286,7 +293,8 @@ class MigrationMetrics:
         self._known: frozenset[str] | None = None
         self.ended = Counter(
             "blixard_migrations_total",
-            "Moves of VMs that have ended, by how; each on the node that has the VM then.",
+            "Finished VM migrations by result, each counted on the node that has the VM "
+            "afterwards.",
             ("result",),
             registry=registry,
         )
@@ -297,25 +305,26 @@ class MigrationMetrics:
         )
         self.seconds = Histogram(
             "blixard_migration_seconds",
-            "Time from the order to move a VM until it was there.",
+            "Time from the request for a migration to its completion.",
             buckets=_MOVE_SECONDS,
             registry=registry,
         )
         self.downtime_seconds = Histogram(
             "blixard_migration_downtime_seconds",
-            "How long guests stood still that moved while they ran.",
+            "Guest downtime during live migrations.",
             buckets=_DOWNTIME_SECONDS,
             registry=registry,
         )
         self.bytes = Counter(
             "blixard_migration_bytes_total",
-            "Bytes of running VMs, and of what their hypervisors say, to and from other nodes.",
+            "Bytes of live migration data and hypervisor control traffic sent to and received "
+            "from other nodes.",
             ("direction",),
             registry=registry,
         )
         self.refused = Counter(
             "blixard_migration_connections_refused_total",
-            "Connections refused where other nodes send running VMs to, by reason.",
+            "Connections rejected by the migration listener, by reason.",
             ("reason",),
             registry=registry,
         )
@@ -355,32 +364,32 @@ class TransportMetrics:
         labels = ("transport", "group")
         self.calls = Counter(
             "blixard_transport_calls_total",
-            "Times a transport to another node was selected for a call.",
+            "Calls to other nodes for which a transport was selected.",
             labels,
             registry=registry,
         )
         self.fallbacks = Counter(
             "blixard_transport_fallbacks_total",
-            "Calls in which a transport stood in for the preferred one, which had failed.",
+            "Calls that fell back to a transport because the preferred transport failed.",
             labels,
             registry=registry,
         )
         self.errors = Counter(
             "blixard_transport_errors_total",
-            "Calls that a transport did not bring to their answer.",
+            "Calls that failed because of a transport error.",
             labels,
             registry=registry,
         )
         self.seconds = Histogram(
             "blixard_transport_answer_seconds",
-            "Time until another node's first answer, but for calls that wait for something.",
+            "Time to the first response from another node, excluding calls that wait for an event.",
             labels,
             buckets=_REQUEST_SECONDS,
             registry=registry,
         )
         self.connections = Gauge(
             "blixard_transport_connections",
-            "Other nodes that answer over a transport.",
+            "Other nodes that are reachable over a transport.",
             ("transport",),
             registry=registry,
         )

@@ -18,17 +18,18 @@ class ScheduleMetrics:
         gauge = partial(Gauge, registry=registry)
         self._vms = gauge(
             "blixard_cluster_scheduled_vms",
-            "VMs of a schedule of backups, by how it stands with them.",
+            "VMs covered by a backup schedule, by state.",
             ("schedule", "state"),
         )
         self._overdue = gauge(
             "blixard_cluster_backups_overdue",
-            "VMs whose turn has no backup, though the next has come or six hours have passed.",
+            "VMs whose scheduled backup is still missing when the next one is due or after six "
+            "hours.",
             ("schedule",),
         )
         self._late = gauge(
             "blixard_cluster_backup_late_seconds",
-            "The longest time that a VM of a schedule has been waiting since its turn.",
+            "Longest time that a VM of a schedule has been waiting for a due backup.",
             ("schedule",),
         )
 

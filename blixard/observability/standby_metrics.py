@@ -16,28 +16,30 @@ class StandbyMetrics:
     def __init__(self, registry: CollectorRegistry) -> None:
         self._vms = Gauge(
             "blixard_cluster_protected_vms",
-            "VMs that are to have copies on other nodes, by whether these are in_time or late.",
+            "VMs with replication enabled, by whether their replicas are in_time or late.",
             ("copies",),
             registry=registry,
         )
         self._age = Gauge(
             "blixard_cluster_standby_age_seconds",
-            "Age of the newest whole copy of the VM where that is the oldest.",
+            "Largest replication lag of any VM: the age of its newest complete replica.",
             registry=registry,
         )
         self.held_bytes = Gauge(
             "blixard_standby_held_bytes",
-            "Bytes that whole copies of other nodes' VMs take on this node's disk.",
+            "Disk space on this node used by complete replicas of other nodes' VMs, in bytes.",
             registry=registry,
         )
         self._sent_bytes = Counter(
             "blixard_standby_sent_bytes_total",
-            "Bytes sent to copies of this node's VMs; blixard_migration_bytes_total has them too.",
+            "Bytes sent to replicas of this node's VMs; also counted in "
+            "blixard_migration_bytes_total.",
             registry=registry,
         )
         self._renewals = Counter(
             "blixard_standby_renewals_total",
-            "Attempts to renew a copy of one of this node's VMs, by result: whole or unfinished.",
+            "Attempts to update a replica of one of this node's VMs, by result: whole or "
+            "unfinished.",
             ("result",),
             registry=registry,
         )

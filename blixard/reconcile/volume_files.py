@@ -63,7 +63,7 @@ class VolumeFiles:
         try:
             size = await self._backend.volume_bytes(path)
             if size is None and volume.made:
-                raise BlixardError(Code.FAILED_PRECONDITION, f"its file {path} is missing")
+                raise BlixardError(Code.FAILED_PRECONDITION, f"the file {path} is missing")
             if size is None:
                 size = volume.size_mib * MIB
                 await self._backend.create_volume(path, size)

@@ -27,5 +27,5 @@ def read(directory: Path, point: Point) -> BootState:
     path = directory / point.boot_file
     data = path.read_bytes()
     if digest(data) != point.boot:
-        raise Damaged(path, "has other content than was written")
+        raise Damaged(path, "does not match its checksum")
     return msgspec.msgpack.decode(zlib.decompress(data), type=BootState)

@@ -63,9 +63,11 @@ class Arrival:
             0 <= extent.offset < extent.offset + extent.length <= kept.size_bytes
             for extent in piece.extents
         ):
-            raise BlixardError(Code.INVALID_ARGUMENT, "a piece lies outside of the VM's disks")
+            raise BlixardError(Code.INVALID_ARGUMENT, "a received piece is outside the VM's disks")
         if any(extent.offset % BLOCK_BYTES for extent in piece.extents):
-            raise BlixardError(Code.INVALID_ARGUMENT, "a piece does not consist of whole blocks")
+            raise BlixardError(
+                Code.INVALID_ARGUMENT, "a received piece is not aligned to block boundaries"
+            )
         if piece.disk in self._waiting:
             await in_thread(partial(self._delta.add, kept.file, piece, data))
         else:
@@ -166,7 +168,10 @@ class Copy:
             if key in new:
                 file = f"disk-{secrets.token_hex(8)}.qcow2"
             elif old is None or old.size_bytes > disk.size_bytes:
-                raise BlixardError(Code.CONFLICT, f"the changes of disk {key} fit no copy here")
+                raise BlixardError(
+                    Code.CONFLICT,
+                    f"this node has no replica of disk {key} that the changes can be applied to",
+                )
             else:
                 file = old.file
             disks[key] = Kept(file=file, size_bytes=disk.size_bytes)
@@ -292,7 +297,8 @@ class Copy:
         if needed > free:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
-                f"the changes need {format_bytes(needed)} in {self.directory.parent}",
+                f"not enough free space for the replica: the changes need {format_bytes(needed)} "
+                f"in {self.directory.parent}",
             )
 
     def _tidy(self) -> None:

@@ -155,7 +155,7 @@ def verify(directory: Path) -> None:
     """Compare the index with its checksum; version 0.10.0 wrote none. :raises Damaged:"""
     path, markers = directory / _NAME, _markers(directory)
     if markers and path.exists() and _marker(path.read_bytes()) not in markers:
-        raise Damaged(path, "has other content than was written")
+        raise Damaged(path, "does not match its checksum")
 
 
 def write(directory: Path, index: Index) -> None:

@@ -119,14 +119,14 @@ def read_piece(directory: Path, delta: Delta, offset: int) -> tuple[str, Piece, 
             source.seek(offset)
             head_bytes, data_bytes = _LENGTHS.unpack(source.read(_LENGTHS.size))
             if max(head_bytes, data_bytes) > PIECE_BYTES:
-                raise Damaged(path, f"has no piece at byte {offset}")
+                raise Damaged(path, f"has no valid piece at byte {offset}")
             file, piece = msgspec.msgpack.decode(source.read(head_bytes), type=tuple[str, Piece])
             data = source.read(data_bytes)
             end = source.tell()
     except FileNotFoundError as error:
         raise Damaged(path, "is missing") from error
     except (struct.error, msgspec.DecodeError, UnicodeError) as error:
-        raise Damaged(path, f"has no piece at byte {offset}") from error
+        raise Damaged(path, f"has no valid piece at byte {offset}") from error
     if not piece.matches(data):
-        raise Damaged(path, f"has other content at byte {offset} than was written")
+        raise Damaged(path, f"does not match its checksum at byte {offset}")
     return file, piece, data, end

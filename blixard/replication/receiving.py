@@ -51,9 +51,9 @@ async def receive(
                 await _take(wire, copy, plan, state, check_permit)
             await _merge(store, copy)
     except Broken as error:
-        _log.info("a checkpoint has not come whole", uuid=uuid, why=error.message)
+        _log.info("received an incomplete checkpoint", uuid=uuid, why=error.message)
     except BlixardError as error:
-        _log.warning("cannot keep a checkpoint", uuid=uuid, error=error.message)
+        _log.warning("failed to store a checkpoint", uuid=uuid, error=error.message)
         await _refuse(wire, error)
 
 
@@ -68,7 +68,7 @@ async def _load(store: StandbyStore, copy: Copy, epoch: int) -> Index:
     except Damaged:
         return Index()
     if epoch <= copy.index.sealed:
-        raise BlixardError(Code.PERMISSION_DENIED, "the VM has a newer permit by now")
+        raise BlixardError(Code.PERMISSION_DENIED, "a newer run permit has been issued for the VM")
     return Index()
 
 
@@ -120,12 +120,12 @@ async def _merge(store: StandbyStore, copy: Copy) -> None:
     """Merge deltas if due, after the sender is done. A failure is retried at the next
     checkpoint."""
     try:
-        with file_errors("merging the copy"):
+        with file_errors("merging the replica"):
             if copy.merge_is_due:
                 async with store.marking_damage(copy):
                     await copy.merge()
     except BlixardError as error:
-        _log.error("cannot merge a standby copy", uuid=copy.directory.name, error=error.message)
+        _log.error("failed to merge a replica", uuid=copy.directory.name, error=error.message)
 
 
 async def _refuse(wire: Wire, error: BlixardError) -> None:
@@ -139,4 +139,4 @@ async def _refuse(wire: Wire, error: BlixardError) -> None:
 
 
 def _changed(wire: Wire) -> BlixardError:
-    return BlixardError(Code.UNAVAILABLE, f"data from {wire.peer} has changed on its way")
+    return BlixardError(Code.UNAVAILABLE, f"data from {wire.peer} was corrupted in transit")

@@ -79,12 +79,14 @@ async def send(
             break
         done, _ = await asyncio.wait([answer], timeout=SYNC_SECONDS)
         if not done:
-            raise BlixardError(Code.UNAVAILABLE, f"{wire.peer} does not say that it has the copy")
+            raise BlixardError(
+                Code.UNAVAILABLE, f"{wire.peer} did not confirm that it stored the replica"
+            )
         heard(plan.point, answer.result()[0].size_bytes)
     finally:
         await _end(answer)
     if quiesce and not read.quiesced:
-        return f"not quiesced: {read.freeze_problem or 'the guest agent does not answer'}"
+        return f"not quiesced: {read.freeze_problem or 'the guest agent is not responding'}"
     return read.freeze_problem
 
 
@@ -135,7 +137,10 @@ async def _unless_ended(
         elif sending.done():
             sending.result()
         else:
-            raise BlixardError(Code.CONFLICT, "the VM's disks were needed for something else")
+            raise BlixardError(
+                Code.CONFLICT,
+                "replication was interrupted because another job needed the VM's disks",
+            )
     finally:
         await _end(sending, asked)
 
@@ -182,7 +187,7 @@ async def _piece(key: str, disk: DiskReader, batch: list[Extent]) -> tuple[Piece
 
 def _beside(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     """Start a task. The caller must retrieve its result or cancel it."""
-    return spawn(work, name="standby copy", on_failure=lambda error: None)
+    return spawn(work, name="replication transfer", on_failure=lambda error: None)
 
 
 async def _end(*tasks: asyncio.Future[Any]) -> None:

@@ -83,7 +83,7 @@ class StandbyStore:
         async with self._locks.setdefault(uuid, asyncio.Lock()):
             self._interrupts[uuid] = interrupt
             try:
-                with file_errors("keeping the copy"):
+                with file_errors("storing the replica"):
                     yield Copy(Disks(self._layout.standby / uuid, self._backend, self._image_path))
             finally:
                 del self._interrupts[uuid]
@@ -116,7 +116,7 @@ class StandbyStore:
             with suppress(OSError):
                 await copy.save_health(replace(copy.health, damage=damage))
             if is_new:
-                _log.error("a replica is damaged", uuid=uuid, error=error.message)
+                _log.error("replica is damaged", uuid=uuid, error=error.message)
                 self.on_damage()
             raise
 
@@ -141,7 +141,7 @@ class StandbyStore:
             usable = index.whole is not None and index.sealed is None and health.damage is None
             return health if usable else None
 
-        with suppress(Damaged), file_errors("reading the copy"):
+        with suppress(Damaged), file_errors("reading the replica"):
             return None if uuid in self._damage else await in_thread(read)
         return None
 
@@ -170,7 +170,7 @@ class StandbyStore:
 
     async def uuids(self) -> set[str]:
         """Return the UUIDs of the VMs that have a replica directory here."""
-        with file_errors("listing the copies"):
+        with file_errors("listing the replicas"):
             return await in_thread(lambda: {path.name for path in self._layout.standby.glob(_UUID)})
 
     async def whole(self, uuid: str) -> Point | None:
@@ -179,7 +179,7 @@ class StandbyStore:
         :raises Damaged: if the replica is marked as damaged, or its index is corrupt.
         """
         directory = self._layout.standby / uuid
-        with file_errors("reading the copy"):
+        with file_errors("reading the replica"):
             self._refuse_marked(directory, await in_thread(partial(health_file.read, directory)))
             return (await in_thread(partial(index_file.read, directory))).whole
 
@@ -209,7 +209,7 @@ class StandbyStore:
             async with self.marking_damage(copy):
                 await in_thread(copy.load)
             if (point := copy.index.whole) is None:
-                why = f"this node has no whole copy of VM {vm.name}"
+                why = f"this node has no complete replica of VM {vm.name}"
                 raise BlixardError(Code.FAILED_PRECONDITION, why)
             if copy.index.handed:
                 return point
@@ -242,7 +242,7 @@ class StandbyStore:
 def _check_free(places: Collection[Path]) -> None:
     for place in places:
         if place.exists():
-            why = f"{place} is in the way of the copy: it is never overwritten"
+            why = f"cannot promote the replica: {place} already exists and will not be overwritten"
             raise BlixardError(Code.FAILED_PRECONDITION, why)
 
 

@@ -74,7 +74,9 @@ async def _verify_disk(
         copy.disks.backend.read_disk(str(path)) as disk,
     ):
         if disk.size_bytes > kept.size_bytes:  # a shorter disk grows at the next merge
-            raise Damaged(path, f"holds a disk of {disk.size_bytes} bytes, not {kept.size_bytes}")
+            raise Damaged(
+                path, f"contains a disk of {disk.size_bytes} bytes instead of {kept.size_bytes}"
+            )
         comparison = _Comparison(path, disk, checksums, covered=kept.file in copy.health.covered)
         try:
             while start < disk.size_bytes and comparison.read_bytes < budget_bytes:
@@ -138,4 +140,4 @@ class _Comparison:
                 if expected is None and offset >= self._checksums.image_bytes:
                     expected = ZERO_BLOCK
                 if checksum(block) != expected:
-                    raise Damaged(self._path, f"has wrong data at byte {offset} of the disk")
+                    raise Damaged(self._path, f"has corrupt data at byte {offset} of the disk")

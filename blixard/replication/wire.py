@@ -108,7 +108,7 @@ class Wire:
                         await loop.sock_sendall(self._socket, step)
                     self.sent_bytes += len(step)
         except TimeoutError:
-            raise Broken(f"{self.peer} has taken nothing for {patience:g} seconds") from None
+            raise Broken(f"{self.peer} has accepted no data for {patience:g} seconds") from None
         except OSError as error:
             raise self._ended() from error
 
@@ -146,7 +146,9 @@ class Wire:
 
     def nonsense(self) -> BlixardError:
         """Return the error for a protocol violation by the peer."""
-        return BlixardError(Code.INVALID_ARGUMENT, f"{self.peer} sent what makes no sense")
+        return BlixardError(
+            Code.INVALID_ARGUMENT, f"{self.peer} sent an invalid replication message"
+        )
 
     async def _read(self, count: int, patience: float | None) -> memoryview:
         loop = asyncio.get_running_loop()
@@ -159,10 +161,10 @@ class Wire:
                     raise self._ended()
                 left = left[got:]
         except TimeoutError:
-            raise Broken(f"{self.peer} has said nothing for {patience:g} seconds") from None
+            raise Broken(f"{self.peer} has sent no data for {patience:g} seconds") from None
         except OSError as error:
             raise self._ended() from error
         return whole
 
     def _ended(self) -> Broken:
-        return Broken(f"the connection with {self.peer} has ended")
+        return Broken(f"the connection to {self.peer} was closed")

@@ -70,7 +70,7 @@ def _check_node(state: ClusterState, wish: Wish) -> None:
     existing = state.vm(wish.spec.name) or (state.vm(wish.clone_of) if wish.clone_of else None)
     if state.level < c.PLACEMENT_LEVEL and existing is not None and existing.node != asked:
         same = existing.name == wish.spec.name
-        which, do = ("is", ": move it first") if same else ("is copied where it is,", "")
+        which, do = ("is", ": migrate the VM first") if same else ("can only be cloned", "")
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"VM {existing.name} {which} on node {existing.node}{do}",
@@ -121,21 +121,24 @@ def _renamed(state: ClusterState, wish: Wish) -> Plan:
 def _created(state: ClusterState, wish: Wish) -> Plan:
     """Plan a new VM on the best node that can take it. :raises BlixardError: if none can."""
     if wish.give_to:
-        message = f"there is no VM {wish.spec.name} to move to tenant {wish.give_to}"
+        message = f"there is no VM {wish.spec.name} to transfer to tenant {wish.give_to}"
         raise BlixardError(Code.NOT_FOUND, message, field="new_tenant")
     if wish.clone_of:
         return clones.create(state, wish)
     if "image" not in wish.given:
-        raise invalid("spec.image", f"missing: VM {wish.spec.name} does not exist yet")
+        raise invalid(
+            "spec.image", f"missing: required because VM {wish.spec.name} does not exist yet"
+        )
     outline = new_vm.outlined(state, wish)
     if wish.on_node:
         planned = new_vm.create(state, wish, outline, wish.on_node)
-        chosen = NodeVerdict(node=wish.on_node, verdict=Verdict.CHOSEN, reason="asked for by name")
+        chosen = NodeVerdict(node=wish.on_node, verdict=Verdict.CHOSEN, reason="requested by name")
         return replace(planned, nodes=(chosen,))
     if not holders_of(state, state.images[outline.image].sha256):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"no node holds image {outline.image}: import the same file again as {outline.image}",
+            f"no node has a replica of image {outline.image}: import the same file again as "
+            f"{outline.image}",
             field="spec.image",
         )
     choice = choose(

@@ -58,7 +58,8 @@ class Authority(msgspec.Struct, frozen=True, kw_only=True):
         if requested.name != identity.name:
             raise BlixardError(
                 Code.PERMISSION_DENIED,
-                f"the certificate request is for {requested.name!r}, and {identity.name} asks",
+                f"the certificate request is for {requested.name!r}, but was sent by "
+                f"{identity.name}",
                 field="certificate_request",
             )
         return new_node_certificate(
@@ -78,7 +79,8 @@ class Authority(msgspec.Struct, frozen=True, kw_only=True):
         """
         if self.key is None:
             raise BlixardError(
-                Code.UNAVAILABLE, "this node does not have the key of the cluster's CA: ask a voter"
+                Code.UNAVAILABLE,
+                "this node does not have the cluster's CA key: send the request to a voter",
             )
         return self.key
 
@@ -106,7 +108,7 @@ def add_key(directory: Path, key: bytes, certificate: x509.Certificate) -> None:
     """
     loaded = load_pem_private_key(key, password=None)
     if not isinstance(loaded, PrivateKey) or not same_key(certificate, loaded):
-        raise BlixardError(Code.INTERNAL, "the key that came is not that of the cluster's CA")
+        raise BlixardError(Code.INTERNAL, "the received key does not belong to the cluster's CA")
     keyfiles.write(directory / KEY, key)
     (directory / KEY_ELSEWHERE).unlink(missing_ok=True)
 
@@ -124,16 +126,16 @@ def load(directory: Path, *, cluster_id: str, now: datetime) -> Authority:
     except FileNotFoundError as error:
         raise broken(directory, f"{error.filename} is missing") from error
     except (ValueError, TypeError) as error:
-        raise broken(directory, "its CA cannot be parsed") from error
+        raise broken(directory, "the CA cannot be parsed") from error
     if key is not None and not same_key(ca, key):
         raise broken(directory, f"{KEY} is not the key of {CERTIFICATE}")
     if (uris := uris_of(ca)) != [cluster_uri(cluster_id)]:
-        raise broken(directory, f"its CA belongs to {', '.join(uris)}, not cluster {cluster_id}")
+        raise broken(directory, f"the CA belongs to {', '.join(uris)}, not to cluster {cluster_id}")
     if not ca.not_valid_before_utc <= now < ca.not_valid_after_utc:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"{directory}: the CA is valid from {ca.not_valid_before_utc} to "
-            f"{ca.not_valid_after_utc} and this host's clock says {now}: correct the clock",
+            f"{ca.not_valid_after_utc}, but this host's clock reads {now}: correct the clock",
         )
     return Authority(certificate=ca, key=key)
 
@@ -142,8 +144,8 @@ def broken(directory: Path, what: str) -> BlixardError:
     """Return the error for a directory whose CA is incomplete or damaged."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"{directory}: {what}; restore the directory from a backup, or move it away for a new CA "
-        "that every client and node must be told of",
+        f"{directory}: {what}; restore the directory from a backup, or move it away to create a "
+        "new CA, which must then be distributed to every client and node",
     )
 
 
@@ -152,5 +154,5 @@ def _load_key(directory: Path) -> PrivateKey | None:
         return None
     key = load_pem_private_key(keyfiles.read_private(directory / KEY), password=None)
     if not isinstance(key, PrivateKey):
-        raise TypeError("not a key on an elliptic curve")
+        raise TypeError("not an elliptic curve key")
     return key

@@ -60,6 +60,7 @@ def read(der: bytes) -> PresentedCertificate:
     if named is None or not isinstance(key, PublicKey):
         raise BlixardError(
             Code.UNAUTHENTICATED,
-            "the certificate is nobody's who may call here: blixard cert create makes one",
+            "the certificate is not a client certificate for this API: create one with blixard "
+            "cert create",
         )
     return PresentedCertificate(id=named[1], key_sha256=key_sha256(key))

@@ -109,7 +109,7 @@ def check(text: str, methods: Mapping[str, str], field: str = "text") -> int:
         found = _parsed(text)
     except ValueError as error:
         problem = PolicyText(text).unreadable(str(error), _said_of)
-        raise invalid(field, f"this is not a policy in Cedar: {problem}") from error
+        raise invalid(field, f"invalid Cedar syntax: {problem}") from error
     if not found:
         raise invalid(field, "missing: at least one policy, as in forbid (...) when {...};")
     result = cedarpy.validate_policies(text, schema(methods))
@@ -118,7 +118,7 @@ def check(text: str, methods: Mapping[str, str], field: str = "text") -> int:
             (issue.policy_id, issue.error) for issue in result.errors
         )
         problems = "; ".join(found[:5])
-        raise invalid(field, f"the policy speaks of what there is not: {problems}")
+        raise invalid(field, f"the policy does not match the Cedar schema: {problems}")
     return len(found)
 
 
@@ -159,7 +159,7 @@ def _parsed(text: str) -> list[Any]:
 
     found = json.loads(cedarpy.policies_to_json_str(text))
     if found["templates"]:
-        raise ValueError("templates (?principal, ?resource) cannot be used")
+        raise ValueError("templates (?principal, ?resource) are not supported")
     policies = found["staticPolicies"]  # ordered as text: policy10 precedes policy2
     return [policies[f"policy{number}"] for number in range(len(policies))]
 
@@ -179,8 +179,8 @@ class PolicySet:
             except ValueError as error:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
-                    f"policy {name} cannot be read by this version, and nobody can be judged: "
-                    f"delete it over a node's Unix socket: {error}",
+                    f"this version cannot parse policy {name}, so calls cannot be authorized: "
+                    f"delete the policy over a node's Unix socket: {error}",
                 ) from error
             policies |= {f"{kind}/{name}/{place}": policy for place, policy in enumerate(parsed)}
         document = {"staticPolicies": policies, "templates": {}, "templateLinks": []}

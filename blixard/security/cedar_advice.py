@@ -50,21 +50,28 @@ def _of(node: Any, callers: Collection[str]) -> Iterator[tuple[str, str]]:
 def _entity(kind: str, name: str, callers: Collection[str]) -> Iterator[tuple[str, str]]:
     words = f"{kind}::{json.dumps(name, ensure_ascii=False)}"
     if kind == "Image" and ":" not in name:
-        yield words, f'is no image: write its version too, as in Image::"{name}:1"'
+        yield words, f'matches no image: include the version, as in Image::"{name}:1"'
     if kind != "Caller":
         return
     origin, colon, own = name.partition(":")
     if colon and origin not in _KINDS:
-        yield words, "is bound by no policy: these bind tokens and certificates alone"
+        yield words, "is not subject to policies, which apply only to tokens and certificates"
     elif not colon:
-        yield words, f'is nobody: write Caller::"token:{name}" or Caller::"certificate:{name}"'
+        yield (
+            words,
+            f'matches no caller: write Caller::"token:{name}" or Caller::"certificate:{name}"',
+        )
     elif own not in callers:
-        yield words, f"is nobody yet: {_known(own, callers)}"
+        yield words, f"matches no existing caller: {_known(own, callers)}"
 
 
 def _known(name: str, callers: Collection[str]) -> str:
     near = get_close_matches(name, callers, _SHOWN) or sorted(callers)[:_SHOWN]
-    return f"there is {', '.join(near)}" if near else "there is no token and no certificate"
+    return (
+        f"known callers include {', '.join(near)}"
+        if near
+        else "there are no tokens or certificates"
+    )
 
 
 def _compared(attribute: Any, values: Any) -> Iterator[tuple[str, str]]:
@@ -77,4 +84,4 @@ def _compared(attribute: Any, values: Any) -> Iterator[tuple[str, str]]:
         value = element.get("Value")
         if isinstance(value, str) and value not in known:
             words = json.dumps(value, ensure_ascii=False)
-            yield words, f"is no {access['attr']}: there is {', '.join(known)}"
+            yield words, f"is not a valid {access['attr']}: expected one of {', '.join(known)}"

@@ -63,7 +63,7 @@ class PolicyText:
                 high = middle
         before = self._tokens[low - 2] if low > 1 else None
         if before and self._tokens[low - 1].text in {"permit", "forbid"} and before.text != ";":
-            return f"{self._at(before.end)}: a policy ends with a semicolon, which is missing here"
+            return f"{self._at(before.end)}: missing semicolon at the end of the policy"
         named = _named(error)
         if named and named != self._tokens[low].text:
             policy = sum(token.text == ";" for token in self._tokens[:low])

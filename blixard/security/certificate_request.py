@@ -66,13 +66,13 @@ def read_request(pem: bytes) -> Requested:
         subject = request.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
         hosts = names_of(request)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
-        raise invalid(_FIELD, "is no PEM certificate signing request") from error
+        raise invalid(_FIELD, "is not a PEM certificate signing request") from error
     if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
-        raise invalid(_FIELD, "must be for a key on the curve P-256")
+        raise invalid(_FIELD, "must be for a P-256 key")
     if not signed:
-        raise invalid(_FIELD, "is not signed by the key that it is for")
+        raise invalid(_FIELD, "is not signed by the key that it contains")
     if len(subject) != 1:
-        raise invalid(_FIELD, "must have the node's name, and no other, as its common name")
+        raise invalid(_FIELD, "must have the node's name as its only common name")
     names = tuple(str(name.value) for name in hosts)
     if len(names) > NAMES_MAX:
         raise invalid(_FIELD, f"has {len(names)} names: at most {NAMES_MAX}")

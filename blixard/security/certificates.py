@@ -79,7 +79,7 @@ def alternative_names(names: Sequence[str]) -> list[x509.GeneralName]:
                 ) from None
             if host.endswith(MEMBER_HOSTS):
                 raise invalid(
-                    "names", f"{name!r} would name a member: the cluster gives these"
+                    "names", f"{name!r} is reserved for the node names that the cluster assigns"
                 ) from None
             hosts.add(host)
     by_version = sorted(addresses, key=lambda address: (address.version, int(address)))

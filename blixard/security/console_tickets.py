@@ -55,11 +55,15 @@ class Tickets:
         """
         ticket = self._read(text)
         if now_ms >= ticket.until_ms:
-            raise _refused(f"the ticket has expired: one is good for {SECONDS} s")
+            raise _refused(f"the console ticket has expired: tickets are valid for {SECONDS} s")
         if (ticket.method, ticket.name) != (method, name):
-            raise _refused(f"the ticket is for {ticket.method} of VM {ticket.name}")
+            raise _refused(
+                f"the console ticket is valid only for {ticket.method} on VM {ticket.name}"
+            )
         if ticket.nonce in self._taken:
-            raise _refused("the ticket has been used: each connection needs a new one")
+            raise _refused(
+                "the console ticket has already been used: each connection needs a new ticket"
+            )
         while self._taken and self._taken[oldest := next(iter(self._taken))] <= now_ms:
             del self._taken[oldest]
         self._taken[ticket.nonce] = ticket.until_ms
@@ -72,7 +76,7 @@ class Tickets:
             signed = b""
         signature, data = signed[:_SIGNATURE_BYTES], signed[_SIGNATURE_BYTES:]
         if not hmac.compare_digest(signature, self._sign(data)):
-            raise _refused("the ticket is none of this cluster's")
+            raise _refused("the console ticket was not issued by this cluster")
         return msgspec.msgpack.decode(data, type=Ticket)
 
 

@@ -58,7 +58,7 @@ def parse(text: str) -> PresentedEnrolment:
     if match is None:
         raise BlixardError(
             Code.UNAUTHENTICATED,
-            "this is not an enrolment token: it has the form blxe_<id>_<secret>_<pin>, as "
-            "blixard cluster token create writes it",
+            "this is not an enrolment token: expected the format blxe_<id>_<secret>_<pin>, as "
+            "written by blixard cluster token create",
         )
     return PresentedEnrolment(id=match[1], secret=match[2], pin=match[3])

@@ -41,7 +41,7 @@ def from_token(presented: PresentedToken, record: TokenRecord | None, *, now_ms:
         with the correct secret learns that the token is revoked or expired.
     """
     if record is None or not matches(record.secret_sha256, presented.secret):
-        raise BlixardError(Code.UNAUTHENTICATED, "the token is unknown here")
+        raise BlixardError(Code.UNAUTHENTICATED, "the token is unknown to this cluster")
     return _of_record("token", record, now_ms)
 
 
@@ -54,14 +54,16 @@ def from_certificate(
     :raises BlixardError: as `from_token`.
     """
     if record is None or not presented.matches(record.secret_sha256):
-        raise BlixardError(Code.UNAUTHENTICATED, "the certificate is unknown here")
+        raise BlixardError(Code.UNAUTHENTICATED, "the certificate is unknown to this cluster")
     return _of_record("certificate", record, now_ms)
 
 
 def from_ticket(record: TokenRecord | None, *, now_ms: int) -> Principal:
     """Return the principal for a verified console ticket. Raises as `from_token` does."""
     if record is None:
-        raise BlixardError(Code.UNAUTHENTICATED, "the ticket's token is unknown here")
+        raise BlixardError(
+            Code.UNAUTHENTICATED, "the console ticket's token is unknown to this cluster"
+        )
     return _of_record("token", record, now_ms)
 
 
@@ -100,9 +102,9 @@ def from_enrolment(
     :raises BlixardError: UNAUTHENTICATED if the token does not belong to this cluster.
     """
     if not presented.pins(ca_sha256):
-        raise BlixardError(Code.UNAUTHENTICATED, "the enrolment token is another cluster's")
+        raise BlixardError(Code.UNAUTHENTICATED, "the enrolment token belongs to another cluster")
     if record is None or not matches(record.secret_sha256, presented.secret):
-        raise BlixardError(Code.UNAUTHENTICATED, "the enrolment token is unknown here")
+        raise BlixardError(Code.UNAUTHENTICATED, "the enrolment token is unknown to this cluster")
     return Principal(kind="enrolment", name=record.id, role=None)
 
 

@@ -74,8 +74,8 @@ def read_private(path: Path) -> bytes:
         if mode & 0o077:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{path} holds a private key and has mode {mode:04o}: nobody but its owner may "
-                f"read it; if nobody has, run chmod 600 {path}",
+                f"{path} contains a private key and has mode {mode:04o}, but must be readable "
+                f"only by its owner; if no other user has read the key, run chmod 600 {path}",
             )
         return file.read()
 

@@ -36,7 +36,7 @@ class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
         :raises BlixardError: INVALID_ARGUMENT if a component is not valid in the URI.
         """
         if not 1 <= self.number <= NUMBER_MAX:
-            raise invalid("number", f"{self.number} is not from 1 to {NUMBER_MAX}")
+            raise invalid("number", f"{self.number} is out of range: 1 to {NUMBER_MAX}")
         return f"{cluster_uri(self.cluster_id)}/{_checked('node_name', self.name)}/{self.number}"
 
     @property
@@ -68,7 +68,7 @@ def identity_of(certificate: x509.Certificate) -> NodeIdentity:
             return found
     raise BlixardError(
         Code.UNAUTHENTICATED,
-        f"the certificate names no node of a cluster ({_SCHEME}CLUSTER/NAME/NUMBER)",
+        f"the certificate contains no node identity ({_SCHEME}CLUSTER/NAME/NUMBER)",
     )
 
 
@@ -104,5 +104,7 @@ def uris_of(certificate: x509.Certificate) -> list[str]:
 
 def _checked(field: str, value: str) -> str:
     if _ID.fullmatch(value) is None:
-        raise invalid(field, f"{value!r} is not 1 to 63 letters, digits and inner hyphens (ASCII)")
+        raise invalid(
+            field, f"{value!r} is not valid: 1 to 63 letters, digits and inner hyphens (ASCII)"
+        )
     return value

@@ -72,13 +72,13 @@ def ensure_peer_key(directory: Path) -> PeerKey:
         return key
     except OSError as error:
         raise BlixardError(
-            Code.UNAVAILABLE, f"{path}: cannot keep the node's peer key there: {error}"
+            Code.UNAVAILABLE, f"{path}: cannot read or write the node's peer key: {error}"
         ) from error
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{path} holds no Ed25519 key: restore it from a backup, or delete it: the node then "
-            "gets another peer id",
+            f"{path} does not contain an Ed25519 key: restore it from a backup, or delete it to "
+            "give the node a new peer ID",
         ) from error
 
 
@@ -127,13 +127,15 @@ def proved_id(proof: bytes, certified: ec.EllipticCurvePublicKey) -> str:
     """
     found = _PROOF.fullmatch(proof)
     if found is None:
-        raise ValueError("the proof of the peer id has another form")
+        raise ValueError("the proof of the peer ID is malformed")
     public = bytes.fromhex(found[1].decode())
     try:
         key = Ed25519PublicKey.from_public_bytes(public)
         key.verify(bytes.fromhex(found[2].decode()), _signed(certified))
     except InvalidSignature as error:
-        raise ValueError("the peer id is not proved: its key did not sign this request") from error
+        raise ValueError(
+            "the proof of the peer ID is invalid: the peer key did not sign this request"
+        ) from error
     return public.hex()
 
 

@@ -110,7 +110,9 @@ def ensure(
         ca = authority.load(directory, cluster_id=identity.cluster_id, now=now)
         held, peer_id = _load_node(directory / NODE), id_of(ensure_peer_key(directory))
         wanted = node_names(identity, names, peer_id)
-        reason = _why_issue(held, ca.certificate, wanted, now) or ("somebody asked" if anew else "")
+        reason = _why_issue(held, ca.certificate, wanted, now) or (
+            "renewal was requested" if anew else ""
+        )
         if ca.key is None:
             if held is None or not _accepted(held.certificate, ca.certificate, now):
                 raise _stranded(directory, reason)
@@ -155,14 +157,14 @@ def take(
         if not (
             peer_id_matches and same_key(issued, key) and _accepted(issued, ca.certificate, now)
         ):
-            raise BlixardError(Code.INTERNAL, "the certificate that came is not the one asked for")
+            raise BlixardError(Code.INTERNAL, "the received certificate does not match the request")
         if ca_key and ca.key is None:
             authority.add_key(directory, ca_key, ca.certificate)
             ca = authority.load(directory, cluster_id=identity.cluster_id, now=now)
         keyfiles.write(directory / NODE, node_file(key, issued, ca.certificate))
     except OSError as error:
         raise _unwritable(directory, error) from error
-    return _credentials(directory, ca, issued, key, issued="another member renewed it")
+    return _credentials(directory, ca, issued, key, issued="renewed by another node")
 
 
 def node_file(key: PrivateKey, certificate: x509.Certificate, ca: x509.Certificate) -> bytes:
@@ -229,21 +231,21 @@ def _why_issue(
 ) -> str:
     """Return why the node needs a new certificate, or '' if it does not."""
     if held is None:
-        return "there is none that can be read"
+        return "there is no readable certificate"
     certificate = held.certificate
     if not signed_by(certificate, ca):
-        return "the one held is not this CA's"
+        return "the current certificate was not issued by this CA"
     if names_of(certificate) != tuple(wanted):
-        return "the names changed"
+        return "the host names or addresses changed"
     if held.others != [ca]:
-        return "the CA's certificate is missing beside the one held"
+        return "the CA certificate is missing from the certificate file"
     starts, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     if now < starts:
-        return "the one held is not valid yet"
+        return "the current certificate is not valid yet"
     if now >= ends:
-        return "its life has ended"
+        return "the current certificate has expired"
     if (due := renewal_time(certificate, ca)) and now > due:
-        return "less than a third of its life is left"
+        return "less than a third of the certificate's lifetime is left"
     return ""
 
 
@@ -265,10 +267,12 @@ def _accepted(certificate: x509.Certificate, ca: x509.Certificate, now: datetime
 def _stranded(directory: Path, why: str) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"{directory}: no other member takes this node's certificate ({why}), and only a voter can "
-        "issue one: remove the node from the cluster and let it join anew",
+        f"{directory}: other nodes do not accept this node's certificate ({why}), and only a "
+        "voter can issue a new one: remove the node from the cluster and join it again",
     )
 
 
 def _unwritable(directory: Path, error: OSError) -> BlixardError:
-    return BlixardError(Code.UNAVAILABLE, f"{directory}: cannot keep certificates there: {error}")
+    return BlixardError(
+        Code.UNAVAILABLE, f"{directory}: cannot store certificates in this directory: {error}"
+    )

@@ -61,10 +61,10 @@ CLUSTER = Resource(kind="cluster")
 _P = Permission
 _OF_KIND: Mapping[Permission, tuple[str, str]] = {
     _P.CLUSTER_JOIN: ("enrolment", "an enrolment token"),
-    _P.CLUSTER_RENEW: ("local", "the daemon of a member"),
-    _P.CLUSTER_MIGRATE: ("local", "the daemon of a member"),
-    _P.CLUSTER_ENTER: ("unix", "somebody on the host itself, by its Unix socket"),
-    _P.VM_ALONE: ("unix", "somebody on the host itself, by its Unix socket"),
+    _P.CLUSTER_RENEW: ("local", "the daemon of a cluster node"),
+    _P.CLUSTER_MIGRATE: ("local", "the daemon of a cluster node"),
+    _P.CLUSTER_ENTER: ("unix", "a local caller on the host's Unix socket"),
+    _P.VM_ALONE: ("unix", "a local caller on the host's Unix socket"),
 }
 """Permissions granted by authentication kind, regardless of role: (kind, description)."""
 BY_ROLE = tuple(permission for permission in Permission if permission not in _OF_KIND)
@@ -119,26 +119,26 @@ def check(principal: Principal, permission: Permission, resource: Resource = CLU
         holds = principal.role is not None and allowed(principal.role, permission)
     if principal.tenants and not kind and not _of_tenants(principal, permission):
         # Reported before a missing role, because no role would help.
-        other = " or a delegated one" if permission in DELEGABLE else ""
+        other = " or a delegated token" if permission in DELEGABLE else ""
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"{principal.describe()} may act for {', '.join(principal.tenants)} alone: "
-            f"{permission.value} concerns the whole cluster, and takes a token without tenants"
-            f"{other}",
+            f"{principal.describe()} is restricted to {', '.join(principal.tenants)}: "
+            f"{permission.value} is a cluster-wide permission and requires a token without "
+            f"tenants{other}",
         )
     if not holds:
         takes = takes or "role " + " or ".join(role.value for role in roles_with(permission))
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"{principal.describe()} lacks the permission {permission.value}; it takes {takes}",
+            f"{principal.describe()} lacks the permission {permission.value}; it requires {takes}",
             reason="" if kind else Reason.ROLE_REQUIRED,
         )
     if principal.tenants and not _within(principal, permission, resource):
         own = ", ".join(principal.tenants)
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"{principal.describe()} may act for {own} alone: {permission.value} is refused on "
-            f"what belongs to {resource.tenant or 'the cluster'}",
+            f"{principal.describe()} is restricted to {own}: {permission.value} is denied on "
+            f"resources that belong to {resource.tenant or 'the cluster'}",
         )
 
 

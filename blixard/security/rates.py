@@ -41,7 +41,7 @@ class Rates:
         if not allowed:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
-                f"{principal.describe()} calls too often: at most {self._per_second} calls a "
+                f"{principal.describe()} exceeded the rate limit of {self._per_second} calls per "
                 "second (limits.calls_per_second)",
                 retry_after=(1 - left) / self._per_second,
             )

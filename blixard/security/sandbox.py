@@ -172,14 +172,17 @@ def fd_path(fd: int) -> str:
 def image_sandbox() -> Sandbox:
     """Return the best available sandbox for disk images, and log the choice once."""
     if os.geteuid() != 0:
-        _log.info("disk images are parsed in a sandbox, but by the daemon's own user: not root")
+        _log.info(
+            "disk images are parsed in a sandbox as the daemon's user, because the daemon is not "
+            "root"
+        )
         return Sandbox(None)
     try:
         account = pwd.getpwnam(IMAGE_USER)
     except KeyError:
         uid = next(uid for uid in _NAMELESS if not _is_taken(uid))
         _log.warning(
-            "the user for parsing disk images does not exist; one without a name takes its place",
+            "the user for parsing disk images does not exist; using an unassigned UID instead",
             user=IMAGE_USER,
             uid=uid,
             remedy="systemd-sysusers packaging/sysusers.d/blixard.conf, then restart blixardd",

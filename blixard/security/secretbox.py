@@ -80,8 +80,8 @@ class SecretBox:
         if sealed.key_id != self.key_id:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"the secret of {belongs_to} was sealed with key {sealed.key_id}; this node "
-                f"has {self.key_id}",
+                f"the secret of {belongs_to} was encrypted with key {sealed.key_id}, but this "
+                f"node has key {self.key_id}",
             )
         try:
             data_key = _decrypt(self._wrapping, sealed.wrapped_key, belongs_to)
@@ -89,8 +89,8 @@ class SecretBox:
         except (InvalidTag, ValueError) as error:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"the secret of {belongs_to} cannot be opened: its box was damaged, or moved "
-                "here from elsewhere",
+                f"cannot decrypt the secret of {belongs_to}: the ciphertext is damaged or belongs "
+                "to another owner",
             ) from error
 
     def _encrypt(self, key: AESGCM, data: bytes, belongs_to: str) -> bytes:
@@ -121,13 +121,13 @@ def open_box(directory: Path, *, needed: frozenset[str]) -> SecretBox:
         box = SecretBox(_root_key(path, create=not needed))
     except OSError as error:
         raise BlixardError(
-            Code.UNAVAILABLE, f"{path}: cannot keep the key of secrets there: {error}"
+            Code.UNAVAILABLE, f"{path}: cannot read or write the secrets key: {error}"
         ) from error
     if foreign := sorted(needed - {box.key_id}):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{path} holds key {box.key_id}, but the state has secrets under "
-            f"{', '.join(foreign)}: restore the file that belongs to this state from a backup",
+            f"{path} contains key {box.key_id}, but the cluster state has secrets encrypted with "
+            f"{', '.join(foreign)}: restore the matching key file from a backup",
         )
     return box
 
@@ -160,8 +160,8 @@ def _root_key(path: Path, *, create: bool) -> bytes:
         if not create:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{path} is missing, and the state holds secrets that only its key opens: "
-                "restore it from a backup",
+                f"{path} is missing, but the cluster state has secrets encrypted with its key: "
+                "restore the file from a backup",
             ) from error
     path.parent.mkdir(mode=0o700, exist_ok=True)
     keyfiles.sweep(path.parent)
@@ -179,6 +179,6 @@ def _parse(path: Path, data: bytes) -> bytes:
     if header != _HEADER.encode() or len(root) != _KEY_BYTES:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{path} is not a key of secrets: restore it from a backup",
+            f"{path} is not a valid secrets key file: restore it from a backup",
         )
     return root

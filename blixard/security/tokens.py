@@ -59,7 +59,8 @@ def parse(text: str) -> PresentedToken:
     if match is None:
         raise BlixardError(
             Code.UNAUTHENTICATED,
-            "this is not a token: it has the form blx_<id>_<secret> and 60 characters",
+            "this is not a token: a token has the format blx_<id>_<secret> and is 60 characters "
+            "long",
         )
     return PresentedToken(id=match[1], secret=match[2])
 

@@ -43,7 +43,8 @@ def unwrap(box: bytes, key: PrivateKey, purpose: str) -> bytes:
         return secret.decrypt(nonce, box[_POINT_BYTES + _NONCE_BYTES :], purpose.encode())
     except (InvalidTag, ValueError) as error:
         raise BlixardError(
-            Code.FAILED_PRECONDITION, "the secrets that came are damaged, or for another node"
+            Code.FAILED_PRECONDITION,
+            "the received secrets are damaged or were encrypted for another node",
         ) from error
 
 

@@ -63,14 +63,17 @@ class Judging:
             try:  # this can cause a split brain, so it requires the permission for failover
                 check(state, principal, policy.Permission.MEMBER_WRITE, about, _FAILOVER)
             except BlixardError as error:
-                why = f"host_is_off fences a node, as a failover does: {error.message}"
+                why = (
+                    "host_is_off fences a node, so it requires permission for failover: "
+                    f"{error.message}"
+                )
                 raise BlixardError(error.code, why, field="host_is_off") from error
         if uses_own_key(call.request):
             right = policy.Permission.IMAGE_IMPORT_PATH
             try:
                 check(state, principal, right, about, call.method.key)
             except BlixardError as error:
-                why = f"an sftp URL is read with this node's own key: {error.message}"
+                why = f"an sftp URL is read with this node's own SSH key: {error.message}"
                 raise BlixardError(error.code, why, field="url") from error
 
     def again(self, core: Core, call: Call) -> None:

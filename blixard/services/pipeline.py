@@ -220,24 +220,25 @@ class Pipeline:
         if not self._core.clocks.certain:
             raise BlixardError(
                 Code.UNAVAILABLE,
-                f"{given} is not of this time, by the clock of {self._core.node}: whether that is "
-                "right is known when more voters have said what time it is",
+                f"the timestamp of {given} does not match the clock of {self._core.node}, which "
+                "cannot be verified until more voters have reported their time",
                 retry_after=1.0,
             )
         if issued_ms < now_ms - window_ms:
             raise invalid(
                 "request_id",
-                f"{given} is older than the {window_ms // 1000} s for which results are kept: "
-                "whether it was carried out is not known any more; look, and draw a new id",
+                f"{given} is older than the {window_ms // 1000} s for which results are kept, so "
+                "its result is no longer stored. Check whether the change was applied, then "
+                "retry with a new request ID",
             )
         if issued_ms < from_ms:
             ahead_ms = self._core.state.clock_ms - now_ms
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"the newest change is dated {ahead_ms // 1000} s ahead of this "
-                "node's clock: one of the two is or was wrong. Results of ids as old as this one "
-                "are forgotten; one that is drawn in "
-                f"{(from_ms - issued_ms) // 1000 + 1} s is taken",
+                f"the newest change is dated {ahead_ms // 1000} s ahead of this node's clock, so "
+                "one of the two clocks is or was wrong. Results for request IDs this old are no "
+                f"longer stored; a request ID generated in {(from_ms - issued_ms) // 1000 + 1} s "
+                "will be accepted",
                 field="request_id",
             )
         # Another node may have generated the ID and dated it `from_ms`, as above.
@@ -245,8 +246,8 @@ class Pipeline:
             ahead_ms = issued_ms - now_ms
             raise invalid(
                 "request_id",
-                f"{given} claims to be issued in the future: the clock of who drew it is "
-                f"{ahead_ms // 1000} s ahead of this node's",
+                f"the timestamp of {given} is in the future: the client's clock is "
+                f"{ahead_ms // 1000} s ahead of this node's clock",
             )
         return given
 
@@ -285,7 +286,7 @@ class Pipeline:
         if not principal.token:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                "a ticket stands for a token: ask for it with one, over HTTPS",
+                "a ticket is a substitute for a token: request it with a token, over HTTPS",
             )
         until_ms = self._core.now_ms() + console_tickets.SECONDS * 1000
         nonce = self._core.random(console_tickets.NONCE_BYTES)

@@ -186,8 +186,8 @@ class Router:
                     return await self._peers.unary(standing.leader, call)
                 raise BlixardError(
                     Code.UNAVAILABLE,
-                    f"{self._core.node} knows of no leader: it is cut off from the others, or most "
-                    "voters are down; blixard cluster status says which",
+                    f"{self._core.node} has no leader: the node is partitioned from the others, "
+                    "or the cluster has lost quorum; blixard cluster status shows which",
                     retry_after=1.0,
                 )
             except BlixardError as error:
@@ -200,7 +200,7 @@ class Router:
     async def _as_leader(self, call: Call) -> Value:
         """Run a forwarded call as leader. If this node is not the leader, the sender retries."""
         if not self._membership.standing().leads:
-            raise _moved(f"{self._core.node} does not lead the cluster")
+            raise _moved(f"{self._core.node} is not the leader")
         return await self._pipeline.unary(call)
 
     async def _other_leader(self, tried: Standing, seconds: float) -> None:
@@ -242,13 +242,16 @@ class Router:
         if where is Where.STORE_NODE and await opens_store_here(self._core, call, node):
             return 0
         if call.asked:
-            raise _moved(f"{self._core.node} does not have it: it is on {node}")
+            raise _moved(f"the resource is on {node}, not on {self._core.node}")
         if not (number := self._number(node)):
             raise BlixardError(
-                Code.UNAVAILABLE, f"it is on node {node}, which is no member of the cluster now"
+                Code.UNAVAILABLE,
+                f"the resource is on node {node}, which is no longer a member of the cluster",
             )
         if why := why_unknown(seen, node):  # fail immediately instead of after a timeout
-            raise BlixardError(Code.UNAVAILABLE, f"it is on another node: {why}", field="node")
+            raise BlixardError(
+                Code.UNAVAILABLE, f"the resource is on another node: {why}", field="node"
+            )
         return number
 
 
@@ -274,4 +277,4 @@ def _image_node(state: ClusterState, here: str, request: Any) -> str:
 
 
 def _moved(message: str) -> BlixardError:
-    return BlixardError(Code.UNAVAILABLE, f"{message}: ask again", retry_after=0.1)
+    return BlixardError(Code.UNAVAILABLE, f"{message}: try again", retry_after=0.1)

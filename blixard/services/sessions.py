@@ -93,11 +93,11 @@ class Sessions:
     def _over(self, session: Session) -> BlixardError:
         principal = session.principal
         if session.vm is not None and self._lost(session):
-            return BlixardError(Code.NOT_FOUND, f"there is no VM {session.vm.name} now")
+            return BlixardError(Code.NOT_FOUND, f"there is no VM {session.vm.name} anymore")
         record = self._state().tokens.get(principal.token)
         if record is not None:
             try:
                 check_good(principal.kind, record, max(self._now_ms(), record.expires_at_ms))
             except BlixardError as error:
                 return error
-        return BlixardError(Code.UNAUTHENTICATED, f"{principal.describe()} is unknown here now")
+        return BlixardError(Code.UNAUTHENTICATED, f"{principal.describe()} is no longer valid")

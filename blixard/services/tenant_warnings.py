@@ -50,7 +50,7 @@ def _limited(state: ClusterState) -> str:
 
 def _warning(state: ClusterState, name: str, limited: str) -> str:
     known = sorted(quotas.tenants(state) - {DEFAULT, SHARED})
-    others = f" (there are {', '.join(known[:KNOWN_SHOWN])})" if known else ""
+    others = f" (existing tenants: {', '.join(known[:KNOWN_SHOWN])})" if known else ""
     return f"tenant {name} is new{limited}{others}"
 
 

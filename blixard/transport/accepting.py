@@ -75,7 +75,7 @@ class Acceptor:
                 except ConnectionAbortedError:
                     continue
                 except OSError as error:  # typically out of file descriptors
-                    _log.warning("a connection was not accepted", error=str(error))
+                    _log.warning("failed to accept a connection", error=str(error))
                     await asyncio.sleep(_RETRY_SECONDS)
                     continue
                 task = spawn(
@@ -144,4 +144,4 @@ def _left(error: BaseException) -> None:
 
 
 def _failed(error: BaseException) -> None:
-    _log.error("accepting connections met a defect", exc_info=error)
+    _log.error("unexpected error while accepting connections", exc_info=error)

@@ -54,7 +54,7 @@ class Admission:
             message = f"{peer_name} belongs to cluster {peer.cluster_id}, not {self._me.cluster_id}"
             raise self.refused(OTHER_CLUSTER, address, message)
         if not self._admits(peer.name, peer.number):
-            raise self.refused(NO_MEMBER, address, f"{peer_name} is no member of this cluster")
+            raise self.refused(NO_MEMBER, address, f"{peer_name} is not a member of this cluster")
 
     def check(self, peer: NodeIdentity, incarnation: str, address: str) -> None:
         """Check as `check_member` does, and also require the current cluster incarnation.
@@ -64,8 +64,8 @@ class Admission:
         self.check_member(peer, address)
         if incarnation != self._incarnation:
             message = (
-                f"{peer.name} ({peer.number}) is of incarnation {incarnation} of the cluster, "
-                f"not {self._incarnation}"
+                f"{peer.name} ({peer.number}) belongs to incarnation {incarnation} of the "
+                f"cluster, not {self._incarnation}"
             )
             raise self.refused(OTHER_INCARNATION, address, message)
 
@@ -97,5 +97,6 @@ def origin_of(member: NodeIdentity, principal: bytes | None, address: str = "") 
         return Origin(_principal.decode(principal), asked=member.name, address=address)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise BlixardError(
-            Code.INVALID_ARGUMENT, f"{member.name} names no caller that is known here: {error}"
+            Code.INVALID_ARGUMENT,
+            f"{member.name} forwarded a caller identity that this node cannot decode: {error}",
         ) from error

@@ -20,8 +20,8 @@ class Allowance:
         if self._left <= 0:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
-                f"this caller's calls hold {self._count // MIB} MiB of the node's memory: at most "
-                "that much may be under way",
+                "this caller's calls in progress have reached the memory limit of "
+                f"{self._count // MIB} MiB on this node",
                 retry_after=1.0,
             )
         self._left -= count

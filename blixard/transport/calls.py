@@ -62,10 +62,12 @@ def authenticate(
     """
     if not authorization:
         raise BlixardError(
-            Code.UNAUTHENTICATED, "this address wants a token: Authorization: Bearer blx_..."
+            Code.UNAUTHENTICATED, "this endpoint requires a token: Authorization: Bearer blx_..."
         )
     if not authorization.lower().startswith(_BEARER):
-        raise BlixardError(Code.UNAUTHENTICATED, "Authorization must read: Bearer blx_...")
+        raise BlixardError(
+            Code.UNAUTHENTICATED, "the Authorization header must have the format: Bearer blx_..."
+        )
     return dispatcher.authenticate(authorization[len(_BEARER) :].strip(), counted=counted)
 
 
@@ -77,7 +79,7 @@ def check_reader(principal: Principal) -> None:
     if principal.role is None:
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"{principal.describe()} may call ClusterService/JoinCluster alone",
+            f"{principal.describe()} may only call ClusterService/JoinCluster",
         )
 
 
@@ -105,9 +107,9 @@ def check_body(method: Method, body: object | None) -> None:
     :raises BlixardError: INVALID_ARGUMENT.
     """
     if method.kind is Kind.UPLOAD and body is None:
-        raise invalid("body", f"{method.key} is an upload: send its bytes")
+        raise invalid("body", f"{method.key} is an upload and requires a body")
     if method.kind is not Kind.UPLOAD and body is not None:
-        raise invalid("body", f"{method.key} takes no bytes: only an upload does")
+        raise invalid("body", f"{method.key} does not accept a body: only uploads do")
 
 
 def check_inputs(method: Method, inputs: object | None) -> None:
@@ -116,9 +118,12 @@ def check_inputs(method: Method, inputs: object | None) -> None:
     :raises BlixardError: INVALID_ARGUMENT.
     """
     if method.kind is Kind.BIDIRECTIONAL and inputs is None:
-        raise invalid("inputs", f"{method.key} is bidirectional: give it items to send")
+        raise invalid("inputs", f"{method.key} is bidirectional and requires an input stream")
     if method.kind is not Kind.BIDIRECTIONAL and inputs is not None:
-        raise invalid("inputs", f"{method.key} takes one request: only a bidirectional call more")
+        raise invalid(
+            "inputs",
+            f"{method.key} takes a single request: only bidirectional calls accept an input stream",
+        )
 
 
 async def run_unary(dispatcher: Dispatcher, call: Call) -> Value:
@@ -169,7 +174,7 @@ async def _guarded(call: Call) -> AsyncIterator[None]:
         log = structlog.get_logger(__name__)
         log.exception("call failed", method=call.method.key, request_id=call.request_id)
         raise BlixardError(
-            Code.INTERNAL, f"{call.method.key} failed inside the daemon: its log says more"
+            Code.INTERNAL, f"{call.method.key} failed with an internal error: see the daemon's log"
         ) from error
 
 

@@ -51,4 +51,4 @@ def _check(item: Any, field: FieldDescriptor, path: str) -> None:
         low, high = _RANGES[field.cpp_type]
         if not low <= item <= high:
             # The number is not echoed: it may have millions of digits.
-            raise invalid(path, f"the number does not fit: from {low} to {high}")
+            raise invalid(path, f"the number is out of range: {low} to {high}")

@@ -106,8 +106,8 @@ class PublishedSocket:
         except KeyError:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"there is no group {self._group!r} to own {self.path}: "
-                f"groupadd --system {self._group}",
+                f"there is no group {self._group!r} to own {self.path}: run groupadd --system "
+                f"{self._group}",
             ) from None
 
     def _make_directory(self, gid: int) -> None:
@@ -120,8 +120,8 @@ class PublishedSocket:
             if folder.stat().st_mode & stat.S_IWOTH:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
-                    f"{folder} may be written by everybody: a socket there is not safe; "
-                    f"use a directory of mode {DIRECTORY_MODE:04o}",
+                    f"{folder} is world-writable, which is not safe for a socket: use a directory "
+                    f"with mode {DIRECTORY_MODE:04o}",
                 ) from None
         else:
             os.chown(folder, -1, gid)
@@ -156,7 +156,8 @@ class PublishedSocket:
 
 def _taken(path: Path) -> BlixardError:
     return BlixardError(
-        Code.FAILED_PRECONDITION, f"another daemon listens on {path}: stop it, or use another path"
+        Code.FAILED_PRECONDITION,
+        f"another daemon is listening on {path}: stop it, or use another path",
     )
 
 
@@ -164,4 +165,4 @@ def _refused(path: Path, error: OSError) -> BlixardError:
     code = (
         Code.PERMISSION_DENIED if isinstance(error, PermissionError) else Code.FAILED_PRECONDITION
     )
-    return BlixardError(code, f"cannot make the socket {path}: {error}")
+    return BlixardError(code, f"cannot create the socket {path}: {error}")

@@ -20,7 +20,7 @@ def unreachable(address: str, error: BaseException) -> Unreachable:
     if isinstance(error, PermissionError):
         return Unreachable(
             Code.PERMISSION_DENIED,
-            f"may not open {address}: become a member of group blixard, or root",
+            f"no permission to open {address}: join the group blixard, or run as root",
         )
     reason = (error.strerror if isinstance(error, OSError) else None) or str(error)
     return unavailable(address, reason or type(error).__name__)

@@ -1,4 +1,6 @@
-"""All hosts are lost, and the steps of docs/operations/disaster-recovery.md bring the cluster and its VMs back."""
+"""All hosts are lost, and the steps of docs/operations/disaster-recovery.md bring the cluster and
+its VMs back.
+"""
 
 from __future__ import annotations
 

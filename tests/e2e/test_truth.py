@@ -1,4 +1,6 @@
-"""What a node says of its guests after others had their hands on them. docs/operations/drift.md lists it."""
+"""What a node says of its guests after others had their hands on them. docs/operations/drift.md
+lists it.
+"""
 
 from __future__ import annotations
 

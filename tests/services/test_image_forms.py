@@ -1,4 +1,5 @@
-"""Real files of each form, imported in each way; docs/guides/images.md has the table of what comes of it.
+"""Real files of each form, imported in each way; docs/guides/images.md has the table of what comes
+of it.
 
 After a change, WRITE_TABLE=1 in the environment has this test write the table anew.
 """

@@ -109,7 +109,7 @@ class StorePath:
         """Open a regular file for reading. :raises Damaged: if it is something else."""
         numbers = self._call(Operation.OPEN).numbers
         if not numbers:
-            raise Damaged("is no plain file")
+            raise Damaged("is not a regular file")
         return StoreFile(self, *numbers)
 
     def read(self, limit: int) -> bytes:

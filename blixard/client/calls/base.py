@@ -112,6 +112,7 @@ def present(value: V | None, what: str) -> V:
 def _typed(value: Value, expected: type[V]) -> V:
     if not isinstance(value, expected):
         raise BlixardError(
-            Code.INTERNAL, f"the wire answered {type(value).__name__}, not {expected.__name__}"
+            Code.INTERNAL,
+            f"the transport returned {type(value).__name__}, expected {expected.__name__}",
         )
     return value

@@ -109,7 +109,7 @@ class ClusterCalls(Calls):
             try:
                 data_of(content)
             except ValueError as error:
-                message = f"the backup did not arrive as it was sent: {error}"
+                message = f"the backup was corrupted in transit: {error}"
                 raise BlixardError(Code.INTERNAL, message) from error
             await in_thread(lambda: target.write(0, content))
             await in_thread(lambda: target.finish(sha256(content).hexdigest()))

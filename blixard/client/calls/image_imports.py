@@ -183,7 +183,7 @@ class ImageImportCalls(Calls):
                     on_step(upload.step, upload.done_bytes, upload.total_bytes)
 
         # Ignore polling errors: the upload itself reports any problem with the node.
-        asking = spawn(ask(), name="ask how far an upload is", on_failure=lambda _: None)
+        asking = spawn(ask(), name="poll upload progress", on_failure=lambda _: None)
         try:
             reply = await self._send(request, r.ImageReply, to_its_end)
         finally:
@@ -219,7 +219,7 @@ def _check_checked(image: Image | None, checksum: str) -> None:
     if image is not None and image.source is None and len(checksum) == 128 and checksum.isalnum():
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"the daemon is too old to check a SHA-512: {image.name}:{image.version} is there "
-            "unchecked; delete it, and give the SHA-256 or upgrade the daemon",
+            f"the daemon is too old to verify a SHA-512, so {image.name}:{image.version} was "
+            "imported unverified: delete the image, and give the SHA-256 or upgrade the daemon",
             field="checksum",
         )

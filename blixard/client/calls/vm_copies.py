@@ -75,7 +75,9 @@ class VmCopyCalls(Calls):
                     if progress is not None and last.total_bytes:
                         progress(target.size, last.total_bytes)
             if not last.sha256:
-                raise BlixardError(Code.INTERNAL, "the archive was cut on its way: export it again")
+                raise BlixardError(
+                    Code.INTERNAL, "the archive was truncated in transit: export it again"
+                )
             await in_thread(lambda: target.finish(last.sha256, doubt="export it again"))
         finally:
             await in_thread(target.discard)
@@ -169,7 +171,7 @@ class VmCopyCalls(Calls):
                 foreign.name == domain and not (foreign.problem or foreign.disk_paths)
                 for foreign in listed
             ):
-                message = "this daemon knows neither dry_run nor networks: upgrade it first"
+                message = "this daemon does not support dry_run or networks: upgrade it first"
                 raise BlixardError(Code.UNSUPPORTED, message)
         request = r.AdoptVmRequest(
             domain=domain,

@@ -41,7 +41,7 @@ async def look_up(address: Address) -> Found:
             name, "TXT", lifetime=ANSWER_SECONDS, raise_on_no_answer=False
         )
     except dns.exception.DNSException as error:
-        raise _nothing(address, f"looking up the SRV records of {name} failed: {error}") from error
+        raise _nothing(address, f"failed to look up the SRV records of {name}: {error}") from error
     assert hosts.rrset is not None  # an empty answer raises an exception
     records = [record for record in hosts.rrset.processing_order() if isinstance(record, SRV)]
     scheme = _scheme(record for record in texts.rrset or () if isinstance(record, TXT))
@@ -50,9 +50,11 @@ async def look_up(address: Address) -> Found:
     try:
         found = [_endpoint(scheme, record) for record in records if str(record.target) != "."]
     except AddressError as error:
-        raise _nothing(address, f"an SRV record of {name} is wrong: {error}") from error
+        raise _nothing(address, f"an SRV record of {name} is invalid: {error}") from error
     if not found:
-        raise _nothing(address, f"{name} says that there is no such service")
+        raise _nothing(
+            address, f"the SRV records of {name} state that the service is not available"
+        )
     return Found(tuple(found), max(hosts.rrset.ttl, _TTL_SECONDS_MIN))
 
 

@@ -33,9 +33,11 @@ async def browse(address: Address) -> Found:
         async with AsyncZeroconf() as network:
             found = await _listen(network.zeroconf, address.path)
     except (OSError, RuntimeError, Error) as error:
-        raise _nothing(address, f"multicast DNS does not work here: {error}") from error
+        raise _nothing(address, f"multicast DNS is not available on this host: {error}") from error
     if not found:
-        raise _nothing(address, "no such node announces itself (transport.http.announce) here")
+        raise _nothing(
+            address, "no matching node is announced on the local network (transport.http.announce)"
+        )
     return Found(tuple(found), _GOOD_SECONDS)
 
 

@@ -65,8 +65,8 @@ def broken(where: str, reason: str) -> BlixardError:
     """Return the UNAVAILABLE error for a failed SSH connection, with a command to diagnose it."""
     return BlixardError(
         Code.UNAVAILABLE,
-        f"the SSH connection to {where} failed: {reason or 'it was closed'}; "
-        f"does this work? ssh {where.partition(':')[0]}",
+        f"the SSH connection to {where} failed: {reason or 'it was closed'}; test it with: ssh "
+        f"{where.partition(':')[0]}",
         field="endpoint",
     )
 
@@ -91,7 +91,9 @@ def _meet(transport: Transport, route: Route, known: KnownKeys) -> None:
         translated(route, lambda: transport.start_client(timeout=LOGIN_SECONDS))
         key = transport.get_remote_server_key()
     except paramiko.ssh_exception.IncompatiblePeer as error:
-        raise _refused(f"{route} and this client agree on no method: {error}") from error
+        raise _refused(
+            f"{route} and this client have no SSH algorithms in common: {error}"
+        ) from error
     shown = f"{key.get_name()} {fingerprint(key.asbytes())}"
     if key.asbytes() in known.revoked:
         raise _refused(f"the host key of {name}, {shown}, is marked as revoked")
@@ -99,12 +101,12 @@ def _meet(transport: Transport, route: Route, known: KnownKeys) -> None:
         return
     if known.accepted:
         raise _refused(
-            f"the host key of {name} is {shown}, and known_hosts has another: somebody else may be "
-            "answering, or the host was set up anew"
+            f"the host key of {name} is {shown}, which does not match known_hosts: the connection "
+            "may be intercepted, or the host was reinstalled"
         )
     raise _refused(
-        f"{name} is not in known_hosts, its key is {shown}: connect once with ssh {route.user}@"
-        f"{route.host}, compare the key, and accept it there"
+        f"{name} is not in known_hosts, and its host key is {shown}: connect once with ssh "
+        f"{route.user}@{route.host}, verify the key, and accept it"
     )
 
 
@@ -125,10 +127,12 @@ def _enter(transport: Transport, route: Route) -> None:
                 continue
             if not more:
                 return
-            raise _refused(f"{route} wants more than a key: {', '.join(more)}")
-    why = f"it accepts none of {', '.join(tried)}" if tried else "there is no key to show"
-    hint = f"; {', '.join(locked)} is locked: ssh-add {locked[0]}" if locked else ""
-    raise _refused(f"{route} does not let us in: {why}{hint}")
+            raise _refused(
+                f"{route} requires additional authentication besides a key: {', '.join(more)}"
+            )
+    why = f"the server accepted none of {', '.join(tried)}" if tried else "no SSH key is available"
+    hint = f"; {', '.join(locked)} needs a passphrase: run ssh-add {locked[0]}" if locked else ""
+    raise _refused(f"SSH authentication to {route} failed: {why}{hint}")
 
 
 class _Agent:

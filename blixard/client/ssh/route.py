@@ -61,7 +61,7 @@ def route_to(address: Address) -> Route:
     except FileNotFoundError:  # OpenSSH is not installed, so use the defaults
         return parse_route("", address)
     except subprocess.TimeoutExpired as error:
-        raise _wrong(address, "reading it takes too long") from error
+        raise _wrong(address, "timed out reading the configuration") from error
     if done.returncode:
         raise _wrong(address, done.stderr.strip().partition("\n")[0])
     return parse_route(done.stdout, address)
@@ -113,4 +113,4 @@ def _jumps(text: str, address: Address) -> tuple[Address, ...]:
 
 
 def _wrong(address: Address, why: str) -> BlixardError:
-    return invalid("endpoint", f"the configuration of ssh for {address.host} is wrong: {why}")
+    return invalid("endpoint", f"the SSH configuration for {address.host} is invalid: {why}")

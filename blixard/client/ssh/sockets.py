@@ -67,8 +67,8 @@ class FarSocket:
             channel.close()
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{self._host} forbids connections to {self._path}, and runs no python3 for this "
-                "user: allow one of them (sshd_config: AllowStreamLocalForwarding)",
+                f"{self._host} does not allow forwarding to {self._path}, and cannot run python3 "
+                "for this user: allow one of the two (sshd_config: AllowStreamLocalForwarding)",
                 field="endpoint",
             ) from error
         if number:
@@ -83,7 +83,8 @@ def _closed(host: str, path: str, number: int) -> BlixardError:
     if number in {errno.EACCES, errno.EPERM}:
         return BlixardError(
             Code.PERMISSION_DENIED,
-            f"{host} may not open {path}: make this user a member of group blixard there",
+            f"{host} has no permission to open {path}: add this user to the group blixard on that "
+            "host",
             field="endpoint",
         )
     return BlixardError(

@@ -44,7 +44,7 @@ class Tunnel:
     def lost(self, reason: str) -> BlixardError:
         """As Dialler.lost."""
         if self._login is None or not self._login.alive:
-            return broken(str(self._address).removeprefix("ssh://"), "it broke")
+            return broken(str(self._address).removeprefix("ssh://"), "the connection was lost")
         return unavailable(str(self._address), reason)
 
     async def close(self) -> None:
@@ -92,7 +92,7 @@ class _Login:
         """Log in through `jumps`, or through the configured jump hosts if `jumps` is None."""
         self._hops += 1
         if self._hops > HOPS_MAX:  # probably a loop of jump hosts
-            raise invalid("endpoint", f"{address}: more than {HOPS_MAX} hosts to jump through")
+            raise invalid("endpoint", f"{address}: more than {HOPS_MAX} jump hosts")
         route = route_to(address)
         transport = log_in(route, self._connection(route, route.jumps if jumps is None else jumps))
         self._transports.append(transport)

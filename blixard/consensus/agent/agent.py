@@ -173,12 +173,15 @@ class Agent(Asked):
     def place(self, payloads: Sequence[bytes]) -> Placed:
         """See `Inbox.place`."""
         raise BlixardError(
-            Code.UNAVAILABLE, "this node is an agent: it leads nobody", retry_after=1
+            Code.UNAVAILABLE, "this node is an agent and cannot be the leader", retry_after=1
         )
 
     def feed(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
         """See `Inbox.feed`."""
-        raise BlixardError(Code.UNAVAILABLE, "this node is an agent itself: follow a member")
+        raise BlixardError(
+            Code.UNAVAILABLE,
+            "this node is an agent and cannot serve other agents: follow a Raft member",
+        )
 
     # Processing.
 
@@ -249,7 +252,7 @@ class Agent(Asked):
     def _ask(self, context: bytes) -> None:
         """Request a read index from the leader through the followed member."""
         if self._following.member == NOBODY:
-            raise ProposalDropped("no member is followed now")
+            raise ProposalDropped("this agent is not connected to a member")
         self._spawn(self._read(self._following.member, context), "agent-read")
 
     async def _read(self, member: int, context: bytes) -> None:

@@ -54,7 +54,7 @@ class Copy:
                 return
             if entries[0].index > at + 1:
                 raise BlixardError(
-                    Code.INTERNAL, f"entry {entries[0].index} came where {at + 1} is the next"
+                    Code.INTERNAL, f"received entry {entries[0].index}, but expected entry {at + 1}"
                 )
             await self._log.run(partial(self._save, entries))
             await self._apply(entries)

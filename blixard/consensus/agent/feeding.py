@@ -80,7 +80,7 @@ class Feeding:
                         batch = await self._batches.after(after)
                     except Compacted:
                         newest = self._store.newest
-                        assert newest is not None, "it has taken the entries' place"
+                        assert newest is not None, "compacted entries are covered by a snapshot"
                         self._keeping.begin(agent, newest.meta.index)
                         async with aclosing(self._bring(agent, newest)) as beats:
                             async for frame in beats:

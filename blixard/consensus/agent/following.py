@@ -62,7 +62,7 @@ class Following:
         self._moved = moved
         self._left = NOBODY
         self.member = NOBODY
-        self.trouble = "no member of the cluster has been reached yet"
+        self.trouble = "this agent has not reached a member of the cluster yet"
         """The reason why no member is being followed; '' while a member is followed."""
 
     async def run(self) -> None:
@@ -76,7 +76,7 @@ class Following:
 
     async def _round(self) -> bool:
         """Try each member. Return True once an established stream ends, False if all tries fail."""
-        why = "none is known: this host has to join again"
+        why = "no members are known, so this host must join again"
         for member in self._choose(self._left):
             try:
                 await self._follow(member)
@@ -89,7 +89,7 @@ class Following:
                 return True
         if why not in self.trouble:
             _log.warning("no_member_reached", reason=why)
-        self.trouble = f"this node does not follow the cluster: {why}"
+        self.trouble = f"this node is not receiving updates from the cluster: {why}"
         return False
 
     async def _follow(self, member: int) -> None:
@@ -105,7 +105,7 @@ class Following:
                     async with asyncio.timeout(SILENCE_SECONDS):
                         news = joiner.add(await anext(frames))
                 except (TimeoutError, StopAsyncIteration):
-                    raise _gone(f"member {member} is not heard any more") from None
+                    raise _gone(f"member {member} stopped responding") from None
                 if news is None:
                     continue
                 if self.member != member:
@@ -116,7 +116,7 @@ class Following:
                 if news.leader != NOBODY:
                     led = now()
                 elif now() - led > SILENCE_SECONDS:
-                    raise _gone(f"member {member} knows of no leader")
+                    raise _gone(f"member {member} has no leader")
 
 
 def _gone(why: str) -> BlixardError:

@@ -56,5 +56,6 @@ class Joiner:
             return _decoder.decode(content)
         except (msgspec.MsgspecError, ValueError) as error:
             raise BlixardError(
-                Code.INVALID_ARGUMENT, f"{len(content)} bytes are no news of a member: {error}"
+                Code.INVALID_ARGUMENT,
+                f"failed to decode an update of {len(content)} bytes from a member: {error}",
             ) from error

@@ -52,5 +52,6 @@ def changed(configuration: ConfState, change: ConfChange) -> ConfState:
 
 def _leads_not() -> BlixardError:
     return BlixardError(
-        Code.FAILED_PRECONDITION, "only the leader changes the members, and this node is an agent"
+        Code.FAILED_PRECONDITION,
+        "only the leader can change the membership, and this node is an agent",
     )

@@ -54,12 +54,13 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     def check(self) -> None:
         """Raise INVALID_ARGUMENT for settings that contradict each other."""
         if self.id == NOBODY:
-            raise invalid("id", "0 means nobody; a node's id is any other unsigned number")
+            raise invalid("id", "0 is reserved; a node ID must be a positive integer")
         if not 0 < self.heartbeat_tick < self.election_tick:
             raise invalid(
                 "heartbeat_tick",
                 f"{self.heartbeat_tick} must be from 1 to election_tick - 1 "
-                f"({self.election_tick - 1}): one lost heartbeat is no reason for an election",
+                f"({self.election_tick - 1}), so that a single lost heartbeat does not trigger an "
+                "election",
             )
         for field in ("max_inflight_messages", "max_inflight_bytes", "max_uncommitted_size"):
             if getattr(self, field) < 1:

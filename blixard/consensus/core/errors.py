@@ -18,7 +18,7 @@ class UnknownPeer(BlixardError):
     def __init__(self, node: int) -> None:
         super().__init__(
             Code.NOT_FOUND,
-            f"node {node} answered but is not in the configuration",
+            f"received a response from node {node}, which is not in the configuration",
             field="message.sender",
         )
 
@@ -39,8 +39,9 @@ class LogLost(BlixardError):
     def __init__(self, commit: int, last_index: int) -> None:
         super().__init__(
             Code.INTERNAL,
-            f"entries up to {commit} are committed with this node's help, but its log ends at "
-            f"{last_index}: its storage was lost or replaced; remove the node and join it anew",
+            f"this node acknowledged entries up to {commit}, which are committed, but its log "
+            f"ends at {last_index}: its storage was lost or replaced; remove the node and join it "
+            "again",
         )
 
 

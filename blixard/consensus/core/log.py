@@ -153,7 +153,9 @@ class RaftLog:
     def append(self, entries: Sequence[Entry]) -> None:
         """Append entries, replacing any existing entries from their first index onwards."""
         first = entries[0].index
-        assert first > self.committed, f"entry {first} is committed: {self.committed}"
+        assert first > self.committed, (
+            f"cannot replace entry {first}: the commit index is {self.committed}"
+        )
         place = first - self._offset
         if place <= 0:
             self._offset = first
@@ -271,7 +273,9 @@ class RaftLog:
 
     def applied_to(self, index: int) -> None:
         """Record that the state machine has applied the entries up to ``index``."""
-        assert index <= self.committed, f"applied {index}, committed {self.committed}"
+        assert index <= self.committed, (
+            f"applied index {index} exceeds commit index {self.committed}"
+        )
         self.applied = max(self.applied, index)
 
     def snapshot(self) -> Snapshot:

@@ -217,4 +217,6 @@ def decode_conf_change(data: bytes) -> ConfChange:
     try:
         return _decoder.decode(data)
     except (msgspec.MsgspecError, ValueError) as error:
-        raise invalid("entry.data", f"{len(data)} bytes are no ConfChange: {error}") from None
+        raise invalid(
+            "entry.data", f"failed to decode {len(data)} bytes as a ConfChange: {error}"
+        ) from None

@@ -105,7 +105,7 @@ class RawNode:
         ``max_uncommitted_size`` would be exceeded.
         """
         if not data:
-            raise InvalidMessage("data", "a proposal proposes something")
+            raise InvalidMessage("data", "a proposal must not be empty")
         if self._raft.role is _LEADER:
             return proposing.propose(self._raft, data)
         entries = tuple([Entry(0, 0, _NORMAL, command) for command in data])
@@ -197,7 +197,7 @@ class RawNode:
 
     def ready(self) -> Ready:
         """Return the accumulated work. `advance` must be called before the next `ready`."""
-        assert self._handed_out is None, "advance has to follow ready"
+        assert self._handed_out is None, "advance() must be called before the next ready()"
         raft = self._raft
         log = raft.log
         soft_state = hard_state = None
@@ -257,7 +257,9 @@ class RawNode:
         which must be delivered in a Ready.
         """
         handed_out, log = self._handed_out, self._raft.log
-        assert handed_out is not None, "what is not early is in the next Ready"
+        assert handed_out is not None, (
+            "early entries are available only while a Ready is in progress"
+        )
         if log.committed == log.applied:
             return ()
         first = log.applied + 1
@@ -280,7 +282,7 @@ class RawNode:
         Returns None if other nodes may have the entries or if they include a new leader's first
         entry. The caller must then store them as soon as that is possible.
         """
-        assert self._handed_out is ready, "not the Ready that was handed out"
+        assert self._handed_out is ready, "not the Ready that is in progress"
         if not proposing.withdraw(self._raft):
             return None
         self._handed_out = msgspec.structs.replace(ready, entries=(), must_sync=False)
@@ -288,7 +290,7 @@ class RawNode:
 
     def advance(self, ready: Ready) -> None:
         """Record that ``ready`` has been stored, synced if required, sent and applied."""
-        assert self._handed_out is ready, "not the Ready that was handed out"
+        assert self._handed_out is ready, "not the Ready that is in progress"
         self._handed_out = None
         raft = self._raft
         log = raft.log

@@ -76,13 +76,13 @@ def why_not(raft: Raft, pending_index: int, kind: EntryKind, data: bytes) -> str
     """
     change = decode_conf_change(data)
     if kind is EntryKind.CONF_CHANGE and len(change.changes) != 1:
-        return "a CONF_CHANGE changes one node"
+        return "a CONF_CHANGE must change exactly one node"
     if raft.config.disable_conf_change_validation:
         return ""
     if pending_index > raft.log.applied:
-        return f"entry {pending_index} may be a change and is not applied yet"
+        return f"entry {pending_index} may be a configuration change and is not applied yet"
     if raft.tracker.joint and change.changes:
-        return "the joint configuration has to be left first"
+        return "the joint configuration must be left first"
     if not raft.tracker.joint and not change.changes:
         return "there is no joint configuration to leave"
     return ""
@@ -90,9 +90,11 @@ def why_not(raft: Raft, pending_index: int, kind: EntryKind, data: bytes) -> str
 
 def _check_may_propose(raft: Raft) -> None:
     if raft.tracker.own is None:
-        raise ProposalDropped(f"node {raft.id} leads but was removed from the configuration")
+        raise ProposalDropped(
+            f"node {raft.id} is the leader but was removed from the configuration"
+        )
     if raft.lead_transferee != NOBODY:
-        raise ProposalDropped(f"leadership is being handed over to node {raft.lead_transferee}")
+        raise ProposalDropped(f"leadership is being transferred to node {raft.lead_transferee}")
 
 
 def _reserve(raft: Raft, size: int) -> None:
@@ -101,7 +103,7 @@ def _reserve(raft: Raft, size: int) -> None:
     limit = raft.config.max_uncommitted_size
     if size and raft.uncommitted_size and raft.uncommitted_size + size > limit:
         raise ProposalDropped(
-            f"{raft.uncommitted_size} bytes wait to be committed, {size} more would pass the "
+            f"{raft.uncommitted_size} bytes are uncommitted, and {size} more would exceed the "
             f"limit of {limit}",
             Code.RESOURCE_EXHAUSTED,
         )
@@ -136,4 +138,4 @@ def forward_proposal(raft: Raft, message: Message) -> None:
 
 def refuse_proposal(raft: Raft, message: Message) -> None:
     """Reject a PROP on a candidate by raising `ProposalDropped`."""
-    raise ProposalDropped(f"an election is under way in term {raft.term}")
+    raise ProposalDropped(f"an election is in progress in term {raft.term}")

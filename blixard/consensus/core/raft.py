@@ -93,8 +93,8 @@ class Raft:
         if committed > log.last_index():
             raise BlixardError(
                 Code.INTERNAL,
-                f"the log of node {self.id} ends at {log.last_index()}, but {hard_state.commit} "
-                f"is committed and {applied} applied: its storage is damaged",
+                f"the log of node {self.id} ends at {log.last_index()}, but the commit index is "
+                f"{hard_state.commit} and the applied index is {applied}: its storage is damaged",
             )
         log.commit_to(committed)
         log.applied_to(applied)

@@ -71,7 +71,7 @@ def _pass(raft: Raft, index: int, requester: int, context: bytes) -> None:
 def forward_request(raft: Raft, message: Message) -> None:
     """Forward a READ_INDEX from a follower. Raises `ProposalDropped` if there is no leader."""
     if raft.leader == NOBODY:
-        raise ProposalDropped("no leader is known that could give an index to read at")
+        raise ProposalDropped("cannot get a read index: no leader is known")
     # The message has no term, so the leader of any term may answer it.
     raft.messages.append(
         Message(
@@ -85,7 +85,7 @@ def forward_request(raft: Raft, message: Message) -> None:
 
 def refuse_request(raft: Raft, message: Message) -> None:
     """Reject a READ_INDEX on a candidate by raising `ProposalDropped`."""
-    raise ProposalDropped("an election is under way: nobody can give an index to read at")
+    raise ProposalDropped("cannot get a read index: an election is in progress")
 
 
 def take_index(raft: Raft, message: Message) -> None:

@@ -24,8 +24,8 @@ def take_append_answer(raft: Raft, message: Message) -> None:
         # A leader's log never shrinks during its term, so this index cannot have been sent.
         raise InvalidMessage(
             "message.index",
-            f"node {message.sender} answers for entry {message.index} in term {raft.term}, whose "
-            f"log ends at {raft.log.last_index()}",
+            f"node {message.sender} responded for entry {message.index} in term {raft.term}, but "
+            f"the leader's log ends at {raft.log.last_index()}",
         )
     progress.recent_active = True
     if message.reject:

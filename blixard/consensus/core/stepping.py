@@ -131,9 +131,11 @@ def check(message: Message) -> None:
     """Raise `InvalidMessage` for a message that a correct node never sends to another node."""
     kind = message.kind
     if _LOCAL[kind]:
-        raise InvalidMessage("message.kind", f"{kind.name} is never sent to another node")
+        raise InvalidMessage(
+            "message.kind", f"{kind.name} is a local message and must not be sent to another node"
+        )
     if (message.term == 0) is not _WITHOUT_TERM[kind]:
-        raise InvalidMessage("message.term", f"{message.term} in {kind.name}")
+        raise InvalidMessage("message.term", f"invalid term {message.term} in {kind.name}")
     entries = message.entries
     if kind is _Kind.APP:
         if entries and (
@@ -142,13 +144,13 @@ def check(message: Message) -> None:
         ):
             raise InvalidMessage(
                 "message.entries",
-                f"{len(entries)} entries {entries[0].index} to {entries[-1].index} do not follow "
-                f"on {message.index} without a gap",
+                f"the {len(entries)} entries from {entries[0].index} to {entries[-1].index} do "
+                f"not follow index {message.index} contiguously",
             )
     elif kind is _Kind.PROP and not entries:
-        raise InvalidMessage("message.entries", "a proposal proposes something")
+        raise InvalidMessage("message.entries", "a proposal must not be empty")
     elif kind is _Kind.SNAP and (message.snapshot is None or not message.snapshot.meta.index):
-        raise InvalidMessage("message.snapshot", "SNAP brings a snapshot of something")
+        raise InvalidMessage("message.snapshot", "a SNAP message must contain a non-empty snapshot")
 
 
 def tick(raft: Raft) -> None:

@@ -50,7 +50,7 @@ class EtcdClient:
         """A description of an outage longer than `outage_seconds`, or '' if there is none."""
         if self.silent_seconds <= self._outage_seconds:
             return ""
-        return f"etcd has not answered for {self.silent_seconds:.0f} s: {self._complaint}"
+        return f"etcd has not responded for {self.silent_seconds:.0f} s: {self._complaint}"
 
     def unavailable(self) -> BlixardError:
         """Return `away` as the error for a caller whose command is definitely not in the log."""
@@ -89,7 +89,7 @@ class EtcdClient:
             async with aclosing(replies):
                 reply = await anext(replies)
         if reply.ttl <= 0:
-            raise LeaseLost("the lease has ended")
+            raise LeaseLost("the lease has expired")
 
     async def revoke(self, lease: int) -> None:
         """Revoke a lease, which deletes all keys attached to it."""
@@ -201,14 +201,14 @@ class EtcdClient:
     def _failed(self, error: EtcdError) -> None:
         if not self._failures:
             self._failing_since = time.monotonic()
-            _log.warning("etcd does not answer", reason=str(error))
+            _log.warning("etcd is not responding", reason=str(error))
         self._failures += 1
         self._complaint = str(error)
 
     def _complain(self, error: Refused) -> None:
         """Log a rejection once instead of on every attempt."""
         if str(error) != self._complaint:
-            _log.error("etcd refuses", reason=str(error))
+            _log.error("etcd rejected a request", reason=str(error))
         self._complaint = str(error)
 
     def _judge(self, error: EtcdError, patience: float) -> None:
@@ -219,12 +219,12 @@ class EtcdClient:
 
     def _answered(self) -> None:
         if self._failures:
-            _log.info("etcd answers again", after_seconds=round(self.silent_seconds, 1))
+            _log.info("etcd is responding again", after_seconds=round(self.silent_seconds, 1))
         self._failures = 0
 
 
 def _cancelled(reply: Any) -> EtcdError:
     if reply.compact_revision:
-        return Compacted(f"etcd's history begins with revision {reply.compact_revision}")
+        return Compacted(f"etcd has compacted its history up to revision {reply.compact_revision}")
     text = f"etcd ended the watch: {reply.cancel_reason or 'no reason given'}"
     return Refused(text) if "permission denied" in text else Uncertain(text)

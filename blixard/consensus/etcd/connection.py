@@ -198,7 +198,7 @@ def _password(path: Path | None) -> str:
     try:
         return decode(_read(path) or b"").rstrip("\r\n")
     except NotText as error:
-        raise Refused(f"the file {path} for etcd cannot be read: {error}") from None
+        raise Refused(f"cannot read the etcd client file {path}: {error}") from None
 
 
 def _read(path: Path | None) -> bytes | None:
@@ -211,7 +211,7 @@ def _read(path: Path | None) -> bytes | None:
     try:
         return path.read_bytes()
     except OSError as error:
-        raise Refused(f"the file {path} for etcd cannot be read: {error.strerror}") from error
+        raise Refused(f"cannot read the etcd client file {path}: {error.strerror}") from error
 
 
 def _translate(error: Any, endpoint: str) -> EtcdError:
@@ -228,7 +228,7 @@ def _translate(error: Any, endpoint: str) -> EtcdError:
             "defragment each member, then disarm the alarm (etcdctl compact, defrag, alarm disarm)"
         )
     if status is _Status.INVALID_ARGUMENT and "too large" in details:
-        return Refused(f"{text}: start it with --max-request-bytes of at least its default")
+        return Refused(f"{text}: run etcd with --max-request-bytes at or above its default")
     if status in (
         _Status.PERMISSION_DENIED,
         _Status.UNAUTHENTICATED,

@@ -159,7 +159,7 @@ class EtcdEngine:
         try:
             _log.critical("consensus_halted", exc_info=cause)
         finally:
-            self._on_fatal(f"consensus in etcd: {self._failure}")
+            self._on_fatal(f"etcd consensus engine: {self._failure}")
         if self._member is not None:
             self._member.halt()
             self._member.refuse(self._not_serving)
@@ -224,11 +224,11 @@ class EtcdEngine:
 
     async def change(self, change: ConfChange) -> ConfState:
         """Raise UNSUPPORTED, because etcd's operator manages the members of etcd."""
-        raise unsupported("has no members to change")
+        raise unsupported("membership changes are not supported")
 
     async def transfer(self, to: int) -> None:
         """Raise UNSUPPORTED, because etcd's operator manages the leadership of etcd."""
-        raise unsupported("has no leader to choose")
+        raise unsupported("leadership transfer is not supported")
 
     def receive(self, sender: int, messages: Sequence[Message]) -> None:
         """Ignore Raft messages, which can only come from a node configured for another engine."""
@@ -238,15 +238,15 @@ class EtcdEngine:
 
     async def open_snapshot(self, sender: int, message: Message, offer: Offer) -> Inbound:
         """Raise UNSUPPORTED, because nodes get snapshots from etcd."""
-        raise unsupported("takes no snapshots from members")
+        raise unsupported("snapshots from other members are not accepted")
 
     async def place(self, payloads: Sequence[bytes]) -> Placed:
         """Raise UNSUPPORTED, because nodes submit their commands through etcd."""
-        raise unsupported("takes no commands from members")
+        raise unsupported("commands forwarded by other members are not accepted")
 
     def feed(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
         """Raise UNSUPPORTED, because every node reads the log from etcd."""
-        raise unsupported("has no agents")
+        raise unsupported("agents are not supported")
 
     @property
     def trouble(self) -> str:

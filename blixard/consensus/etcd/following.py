@@ -87,7 +87,7 @@ class Follower:
         """Fail if etcd was restored to an earlier revision, which a watch would not report."""
         now = (await self._client.get(self._layout.head)).revision
         if now < self._revision:
-            raise _other_log(f"its revision went from {self._revision} back to {now}")
+            raise _other_log(f"its revision decreased from {self._revision} to {now}")
 
     async def _load(self) -> None:
         found = await self._client.persist(
@@ -100,7 +100,9 @@ class Follower:
         head, pointers, mark = (result.items for result in found.reads)
         last = read(head[0], int) if head else 0
         if last < self._applied.value:
-            raise _other_log(f"it ends with entry {last}, and {self._applied.value} was applied")
+            raise _other_log(
+                f"it ends at entry {last}, but this node has applied entry {self._applied.value}"
+            )
         if pointers:
             await self._restore(read(pointers[0], Pointer), now)
         await self._replay(last, now)
@@ -128,8 +130,8 @@ class Follower:
         except ValueError as error:
             raise BlixardError(
                 Code.INTERNAL,
-                f"the snapshot at entry {pointer.index} in etcd is whole but cannot be read "
-                f"({error}): was it written by a newer version?",
+                f"the snapshot at entry {pointer.index} in etcd is intact but cannot be decoded "
+                f"({error}): it may have been written by a newer version",
             ) from error
         self._machine.restore(state, pointer.index)
         self._applied.advance(pointer.index)
@@ -145,8 +147,8 @@ class Follower:
             if not found.items:
                 raise BlixardError(
                     Code.INTERNAL,
-                    f"etcd lacks the entries {self._applied.value + 1} to {last} of the log: "
-                    "restore it from a backup",
+                    f"log entries {self._applied.value + 1} to {last} are missing from etcd: "
+                    "restore etcd from a backup",
                 )
             for item in found.items:
                 self._take(item)
@@ -161,8 +163,8 @@ class Follower:
             if index != self._applied.value:
                 raise BlixardError(
                     Code.INTERNAL,
-                    f"etcd's log goes on with entry {index + 1} after {self._applied.value}: "
-                    "restore it from a backup",
+                    f"the log in etcd skips from entry {self._applied.value} to entry "
+                    f"{index + 1}: restore etcd from a backup",
                 )
             self._apply(parcels, index, item.revision)
             size = sum(len(payload) for parcel in parcels for payload in parcel.payloads)
@@ -181,8 +183,8 @@ class Follower:
                 except Exception as error:
                     raise BlixardError(
                         Code.INTERNAL,
-                        f"entry {index} cannot be applied: a defect, or a program older than the "
-                        f"entry: {error!r}",
+                        f"failed to apply entry {index}, because of a bug or because a newer "
+                        f"version wrote the entry: {error!r}",
                     ) from error
             if parcel.origin == self._outbox.origin:
                 answers.append((parcel.number, results))
@@ -194,6 +196,6 @@ class Follower:
 def _other_log(what: str) -> BlixardError:
     return BlixardError(
         Code.INTERNAL,
-        f"the log in etcd is not the one this node followed: {what}. It was put back to an earlier "
-        "state; this node has to begin anew with it",
+        f"the log in etcd has diverged from the log that this node applied: {what}. etcd was "
+        "restored to an earlier state, and this node must start over from that state",
     )

@@ -41,10 +41,10 @@ async def find_log(
         found = await client.persist(partial(client.get, layout.cluster))
     cluster = read(found.items[0], str)
     if known is None or known.cluster_id != cluster:
-        whose = "new" if known is None else f"of cluster {known.cluster_id}"
+        whose = "new" if known is None else f"in cluster {known.cluster_id}"
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"the log at {layout.cluster.decode()} in etcd is that of cluster {cluster}, and this "
-            f"node is {whose}: have it join that cluster first, or give it another prefix",
+            f"the log at {layout.cluster.decode()} in etcd belongs to cluster {cluster}, but this "
+            f"node is {whose}: join the node to that cluster first, or configure another prefix",
         )
     return known

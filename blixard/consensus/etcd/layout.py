@@ -124,6 +124,6 @@ def read(item: Item, kind: type[T]) -> T:
 def _unreadable(item: Item, error: Exception) -> BlixardError:
     return BlixardError(
         Code.INTERNAL,
-        f"etcd's key {item.key.decode(errors='replace')} cannot be read ({error}): was it written "
-        "by something else, or by a newer version?",
+        f"cannot decode the etcd key {item.key.decode(errors='replace')} ({error}): it may have "
+        "been written by another program or a newer version",
     )

@@ -122,7 +122,7 @@ class Member:
             async with asyncio.timeout(self._options.stop_seconds):
                 await self.outbox.drained.wait()
         except TimeoutError:
-            _log.error("etcd did not say in time what became of the last commands")
+            _log.error("timed out waiting for etcd to confirm the outcome of the last commands")
 
     def halt(self) -> None:
         """Cancel the background tasks. `end` must still be called."""
@@ -141,7 +141,7 @@ class Member:
         """Fail all pending proposals."""
         self.outbox.refuse_queued(error)
         halted = error().code is Code.INTERNAL
-        why = "the engine stopped before etcd said what became of the command"
+        why = "the engine stopped before etcd confirmed the outcome of the command"
         self.outbox.refuse_sent(error if halted else lambda: OutcomeUnknown(why))
 
     async def _send(self) -> None:

@@ -67,6 +67,6 @@ def unsupported(what: str) -> BlixardError:
     """Return the UNSUPPORTED error for a call that only applies to the Raft engine."""
     return BlixardError(
         Code.UNSUPPORTED,
-        f"the log of this cluster is in etcd and {what} here: the members of etcd, and which of "
-        "them leads, are managed by who runs it, with etcdctl member and etcdctl move-leader",
+        f"this cluster stores its log in etcd, so {what}: etcd's operator manages its members and "
+        "its leader with etcdctl member and etcdctl move-leader",
     )

@@ -67,12 +67,12 @@ class Outbox:
             queue is full.
         """
         if not payload:
-            raise invalid("payload", "an empty command says nothing")
+            raise invalid("payload", "a command must not be empty")
         if len(payload) > BATCH_BYTES_MAX:
             raise invalid(
                 "payload",
                 f"a command of {len(payload)} bytes is too large: at most {BATCH_BYTES_MAX} with "
-                "the log in etcd",
+                "the etcd engine",
             )
         if (
             len(self._queue) >= self._options.queue_entries
@@ -80,8 +80,8 @@ class Outbox:
         ):
             raise BlixardError(
                 Code.UNAVAILABLE,
-                f"{len(self._queue)} commands ({self._queued_bytes} bytes) already wait for etcd: "
-                "try again",
+                f"{len(self._queue)} commands ({self._queued_bytes} bytes) are already waiting "
+                "for etcd: try again",
                 retry_after=_RETRY_AFTER_SECONDS,
             )
         proposal = _Proposal(payload, asyncio.get_running_loop().create_future())

@@ -126,7 +126,7 @@ class Attendance:
                     group.create_task(self._follow(group), name="etcd-presence")
                     group.create_task(self._campaign(), name="etcd-election")
             except* LeaseLost:
-                _log.warning("the lease in etcd was lost", node=self._name)
+                _log.warning("lost the etcd lease", node=self._name)
             finally:
                 self.office = None
             await self.register()
@@ -141,7 +141,9 @@ class Attendance:
             try:
                 await self._client.revoke(self._lease)
             except EtcdError as error:
-                _log.warning("the lease in etcd is left to its end", reason=str(error))
+                _log.warning(
+                    "failed to revoke the etcd lease; leaving it to expire", reason=str(error)
+                )
 
     async def _supersede(self, holder: m.Item) -> None:
         """Revoke the lease of an earlier run of this node, or wait for another holder to expire."""
@@ -158,8 +160,8 @@ class Attendance:
         except TimeoutError:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"there is a node {self._name} on {other.host} (pid {other.pid}) already: give "
-                "each node a name of its own",
+                f"a node named {self._name} is already running on {other.host} (pid {other.pid}): "
+                "give each node a unique name",
             ) from None
 
     async def _keep(self) -> None:
@@ -211,7 +213,7 @@ class Attendance:
         )
 
     def _enter_office(self, office: Office, group: asyncio.TaskGroup) -> None:
-        _log.info("this node appends to the log", node=self._name)
+        _log.info("elected as the etcd log appender", node=self._name)
         self.office = office
         self._collecting = group.create_task(self._collect(office), name="etcd-offers")
         self._on_change()

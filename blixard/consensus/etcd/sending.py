@@ -152,7 +152,7 @@ class Sender:
                 raise
             if isinstance(error, Full) and await self._got_through(own):
                 return None
-            _log.error("etcd refused commands", commands=len(own.payloads), reason=str(error))
+            _log.error("etcd rejected commands", commands=len(own.payloads), reason=str(error))
             reason = str(error)
             self._outbox.refuse_current(lambda: BlixardError(Code.UNAVAILABLE, reason))
             return None

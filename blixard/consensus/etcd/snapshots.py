@@ -75,7 +75,7 @@ class Snapshots:
 
         def failed(error: BaseException) -> None:
             if isinstance(error, BlixardError):
-                _log.error("the snapshot failed", reason=str(error))
+                _log.error("failed to take a snapshot", reason=str(error))
             else:
                 self._on_failure(error)
 

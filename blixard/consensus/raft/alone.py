@@ -35,5 +35,7 @@ class Alone:
 
 def _nobody(to: int) -> BlixardError:
     return BlixardError(
-        Code.UNAVAILABLE, f"there is no way to member {to}: this node is alone", retry_after=1.0
+        Code.UNAVAILABLE,
+        f"cannot reach member {to}: this node has no connections to other nodes",
+        retry_after=1.0,
     )

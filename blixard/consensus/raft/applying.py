@@ -78,8 +78,8 @@ class Applying:
         except ValueError as error:
             raise BlixardError(
                 Code.INTERNAL,
-                f"{snapshot.path}: the snapshot is whole but cannot be read ({error}): was it "
-                "written by a newer version?",
+                f"{snapshot.path}: the snapshot is intact but cannot be decoded ({error}): it may "
+                "have been written by a newer version",
             ) from error
 
     def restore(self, meta: SnapshotMeta, state: object) -> None:
@@ -113,7 +113,7 @@ class Applying:
                 try:
                     result = machine.apply(entry.index, entry.data)
                 except Exception as error:
-                    raise CannotApply(f"entry {entry.index} cannot be applied") from error
+                    raise CannotApply(f"failed to apply entry {entry.index}") from error
             proposals.applied(entry, result)
             if not count % self._slice_entries and count < len(entries):
                 self._reach(entry)

@@ -35,7 +35,7 @@ class Arrivals:
         """See `Inbox.open_snapshot`."""
         if self._arriving:
             raise BlixardError(
-                Code.UNAVAILABLE, "another snapshot comes in: try again", retry_after=1.0
+                Code.UNAVAILABLE, "another snapshot is being received: try again", retry_after=1.0
             )
         self._arriving = True
         try:

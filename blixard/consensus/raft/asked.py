@@ -48,6 +48,6 @@ class Asked(ABC):
 
     def refuse(self, error: BlixardError) -> None:
         """Fail all pending proposals, reads and snapshot requests with ``error``."""
-        self._proposals.refuse(error, f"{error.message}; the command may have been carried out")
+        self._proposals.refuse(error, f"{error.message}; the command may have been applied")
         self._reads.refuse(error)
         self.taking.refuse(error)

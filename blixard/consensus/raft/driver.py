@@ -182,7 +182,7 @@ class Driver:
             check_payload(payload)
         try:
             if self._core.role is not _LEADER or self._stopping or self.no_space is not None:
-                raise ProposalDropped("this member does not lead")
+                raise ProposalDropped("this member is not the leader")
             index = self._core.propose_many(payloads)
         except ProposalDropped as error:
             raise BlixardError(Code.UNAVAILABLE, error.message, retry_after=0.1) from None

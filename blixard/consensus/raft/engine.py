@@ -267,5 +267,8 @@ class RaftEngine:
 
 def _describe(cause: BaseException) -> str:
     if isinstance(cause, CannotApply):
-        return f"{cause}: a defect, or a program older than the entry: {cause.__cause__!r}"
+        return (
+            f"{cause}, because of a bug or because a newer version wrote the entry: "
+            f"{cause.__cause__!r}"
+        )
     return str(cause) if isinstance(cause, BlixardError | StorageError) else repr(cause)

@@ -60,7 +60,7 @@ class Forwarding:
             place = await self._network.propose(leader, [proposal.payload for proposal in batch])
         except BlixardError as error:
             if error.retry_after is None:
-                _fail(batch, f"the way to the leader broke: {error}")
+                _fail(batch, f"lost the connection to the leader: {error}")
             else:
                 self._resting = True
                 proposals.put_back(batch)
@@ -77,4 +77,4 @@ class Forwarding:
 
 def _fail(batch: list[Proposal], why: str) -> None:
     for proposal in batch:
-        proposal.fail(OutcomeUnknown(f"{why}; the command may have been carried out"))
+        proposal.fail(OutcomeUnknown(f"{why}; the command may have been applied"))

@@ -66,7 +66,7 @@ class Members:
 
     async def change(self, change: ConfChange) -> ConfState:
         """See `Membership`."""
-        self._require_lead("changes the members")
+        self._require_lead("change the membership")
         try:
             index = self._core.propose_conf_change(change)
         except ProposalDropped as error:
@@ -76,18 +76,20 @@ class Members:
         result = await agreed
         if isinstance(result, ConfState):
             return result
-        why = "another change is under way, or was when this one was made"
+        why = "another membership change is in progress, or was when this change was proposed"
         if isinstance(result, ConfChangeRefused):
             why = result.message
-        raise BlixardError(Code.CONFLICT, f"the members were not changed: {why}", retry_after=1.0)
+        raise BlixardError(Code.CONFLICT, f"the membership was not changed: {why}", retry_after=1.0)
 
     async def transfer(self, to: int) -> None:
         """See `Membership`."""
-        self._require_lead("hands leadership over")
+        self._require_lead("transfer leadership")
         before = self.standing()
         if to not in before.configuration.voters:
             raise BlixardError(
-                Code.FAILED_PRECONDITION, f"member {to} is no voter: it cannot lead", field="to"
+                Code.FAILED_PRECONDITION,
+                f"member {to} is not a voter and cannot become the leader",
+                field="to",
             )
         if to == before.node:
             return
@@ -101,7 +103,7 @@ class Members:
         except TimeoutError:
             pass
         raise BlixardError(
-            Code.UNAVAILABLE, f"member {to} has not taken over in time", retry_after=1.0
+            Code.UNAVAILABLE, f"the leadership transfer to member {to} timed out", retry_after=1.0
         )
 
     def heir(self) -> int:
@@ -118,5 +120,6 @@ class Members:
         if self._core.role is not _LEADER:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"only the leader {what}; that is member {self._core.leader or 'unknown'}",
+                f"only the leader can {what}; the leader is member "
+                f"{self._core.leader or 'unknown'}",
             )

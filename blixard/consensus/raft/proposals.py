@@ -84,8 +84,8 @@ class Proposals:
         ):
             raise BlixardError(
                 Code.UNAVAILABLE,
-                f"{len(self._queue)} commands ({self._bytes} bytes) already wait for a place in "
-                "the log: try again",
+                f"{len(self._queue)} commands ({self._bytes} bytes) are already waiting to be "
+                "appended to the log: try again",
                 retry_after=RETRY_SECONDS,
             )
         result: asyncio.Future[object] = asyncio.get_running_loop().create_future()
@@ -167,7 +167,7 @@ class Proposals:
         else:
             proposal.fail(
                 OutcomeUnknown(
-                    "the state came by a snapshot, in which the command may have been carried out"
+                    "this node caught up from a snapshot, so the command may have been applied"
                 )
             )
 
@@ -176,9 +176,11 @@ class Proposals:
         if proposal.result.done():
             return
         if not proposal.payload:
-            proposal.fail(_no_leader("the leader changed before the change was agreed on"))
+            proposal.fail(_no_leader("the leader changed before the change was committed"))
         elif self._now() - proposal.since > self._options.patience_seconds:
-            proposal.fail(_no_leader("leaders changed each time before the command was agreed on"))
+            proposal.fail(
+                _no_leader("the leader changed repeatedly before the command was committed")
+            )
         else:
             self.put_back((proposal,))
 
@@ -209,7 +211,8 @@ class Proposals:
             self._bytes -= len(proposal.payload)
             proposal.fail(
                 _no_leader(
-                    "no leader answers this node: it is cut off from the others, or most are down"
+                    "this node cannot reach a leader: it is partitioned from the other nodes, or "
+                    "the cluster has lost quorum"
                 )
             )
         for by_index in self._placed.values():
@@ -220,8 +223,8 @@ class Proposals:
             ]:
                 by_index.pop(index).fail(
                     OutcomeUnknown(
-                        "the command is in the log of some members, but no majority answers: it "
-                        "may still be carried out"
+                        "the command is in the log of some members, but no quorum is responding: "
+                        "it may still be applied"
                     )
                 )
 
@@ -247,7 +250,7 @@ class Proposals:
 def check_payload(payload: bytes) -> None:
     """Raise INVALID_ARGUMENT if the payload is empty or too large for the log."""
     if not payload:
-        raise invalid("payload", "an empty command means nothing")
+        raise invalid("payload", "a command must not be empty")
     if len(payload) > PAYLOAD_BYTES_MAX:
         raise invalid(
             "payload",
@@ -261,4 +264,4 @@ def copy_of(error: BlixardError) -> BlixardError:
 
 
 def _no_leader(why: str) -> BlixardError:
-    return BlixardError(Code.UNAVAILABLE, f"{why}: nothing was changed, try again", retry_after=1.0)
+    return BlixardError(Code.UNAVAILABLE, f"{why}; nothing was changed, try again", retry_after=1.0)

@@ -104,8 +104,8 @@ def _without_old(waiting: Waiting, before: float) -> Waiting:
         return waiting
     error = BlixardError(
         Code.UNAVAILABLE,
-        "no leader answers this node: it is cut off from the others, or most voters are down. Ask "
-        "another node, or try again",
+        "this node cannot reach a leader: it is partitioned from the other nodes, or the cluster "
+        "has lost quorum. Use another node, or try again",
         retry_after=1.0,
     )
     for since, result in waiting:

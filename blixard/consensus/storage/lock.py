@@ -33,8 +33,8 @@ class DirectoryLock:
             os.close(fd)
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{directory} is in use by another process"
-                f"{f' (pid {holder})' if holder.isdigit() else ''}: stop it first",
+                f"{directory} is in use by another "
+                f"process{f' (pid {holder})' if holder.isdigit() else ''}: stop that process first",
             ) from error
         except BaseException:
             os.close(fd)

@@ -109,7 +109,7 @@ class Log:
             if segments:
                 segment.check_follows(segments[-1])
             if opening is not None and not records:
-                raise corrupt(path, segment.size, "the record that was published with it is gone")
+                raise corrupt(path, segment.size, "the segment's opening record is missing")
             segments.append(segment)
             if visit is not None:
                 for record, offset in zip(records, offsets_of(records), strict=False):
@@ -265,7 +265,7 @@ class Log:
             os.fsync(self._fd)
         except OSError as error:
             raise StorageError(
-                f"{tail.path}: an append that did not fit could not be taken back: {error}"
+                f"{tail.path}: failed to roll back an append after the disk filled up: {error}"
             ) from error
         tail.size, tail.last_index = self._synced_size, self._synced
         self._length = tail.size
@@ -274,4 +274,4 @@ class Log:
     def _translate(self, error: OSError) -> Exception:
         if is_full(error):
             return full_error(self._directory, error)
-        return StorageError(f"{self._segments[-1].path}: the log could not be written: {error}")
+        return StorageError(f"{self._segments[-1].path}: failed to write the log: {error}")

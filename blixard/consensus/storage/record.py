@@ -96,15 +96,15 @@ def encode_segment_header(header: SegmentHeader) -> bytes:
 def decode_segment_header(data: bytes) -> SegmentHeader | str:
     """Return the header at the start of ``data``, or a description of the problem."""
     if len(data) < SEGMENT_HEADER_BYTES:
-        return f"the segment header is cut off after {len(data)} bytes"
+        return f"the segment header is truncated after {len(data)} bytes"
     magic, version, _, salt, first_index = _SEGMENT.unpack_from(data)
     if magic != MAGIC:
-        return "the file does not begin like a log segment"
+        return "the file does not start with a log segment header"
     (crc,) = _CRC.unpack_from(data, _SEGMENT.size)
     if crc != zlib.crc32(data[: _SEGMENT.size]):
         return "the segment header's checksum does not match"
     if version != VERSION:
-        return f"format version {version} is not known (this program writes {VERSION})"
+        return f"unknown format version {version} (this program writes {VERSION})"
     return SegmentHeader(salt=salt, first_index=first_index)
 
 
@@ -129,10 +129,13 @@ def scan(data: bytes, header: SegmentHeader) -> Scan:
             witness = _find_witness(data, offset + 1, header.salt, index)
             if witness is None:
                 return Scan(tuple(records), offset, Verdict.TORN, found)
-            detail = f"{found}, yet a record at offset {witness} was written after it was synced"
+            detail = (
+                f"{found}, but a later record at offset {witness} shows that this data had been "
+                "synced"
+            )
             return Scan(tuple(records), offset, Verdict.CORRUPT, detail)
         if found.index != index:
-            detail = f"a record with index {found.index} stands where {index} belongs"
+            detail = f"found a record with index {found.index} where index {index} was expected"
             return Scan(tuple(records), offset, Verdict.CORRUPT, detail)
         records.append(found)
         offset += RECORD_HEADER_BYTES + len(found.payload)
@@ -142,7 +145,7 @@ def scan(data: bytes, header: SegmentHeader) -> Scan:
 def _decode_head(data: bytes, offset: int, salt: int) -> tuple[int, int, int, int] | str:
     """Return a record's (length, payload CRC, index, synced), or a description of the problem."""
     if len(data) - offset < RECORD_HEADER_BYTES:
-        return "a record header is cut off"
+        return "a record header is truncated"
     marker, crc = _RECORD.unpack_from(data, offset)
     start = offset + _RECORD.size
     if marker != MARKER or crc != zlib.crc32(data[start : start + _HEAD.size], salt):
@@ -159,7 +162,7 @@ def decode_record(data: bytes, offset: int, salt: int) -> Record | str:
     start = offset + RECORD_HEADER_BYTES
     payload = data[start : start + length]
     if len(payload) < length:
-        return f"record {index} is cut off"
+        return f"record {index} is truncated"
     if crc != zlib.crc32(payload, salt):
         return f"the payload of record {index} does not match its checksum"
     return Record(index=index, synced=synced, payload=payload)

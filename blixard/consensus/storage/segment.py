@@ -73,7 +73,7 @@ class Segment:
         data = self.path.read_bytes()[: self.size]
         found = scan(data, self.header)
         if found.verdict is not Verdict.CLEAN or found.end != self.size:
-            raise corrupt(self.path, found.end, found.detail or "the file has become shorter")
+            raise corrupt(self.path, found.end, found.detail or "the file was truncated")
         return found.records
 
     def record_at(self, data: bytes, start: int, offset: int) -> Record:
@@ -92,8 +92,8 @@ class Segment:
             raise corrupt(
                 self.path,
                 0,
-                f"it begins with entry {self.first_index}, but {previous.path.name} ends with "
-                f"{previous.last_index}",
+                f"the segment starts at entry {self.first_index}, but {previous.path.name} ends "
+                f"at entry {previous.last_index}",
             )
 
 
@@ -131,7 +131,7 @@ def read_segment(path: Path, *, is_last: bool) -> tuple[Segment, tuple[Record, .
     if isinstance(header, str):
         raise corrupt(path, 0, header)
     if header.first_index != first_index_of(path):
-        raise corrupt(path, 0, f"its header names {header.first_index} as its first entry")
+        raise corrupt(path, 0, f"its header gives {header.first_index} as the first entry")
     found: Scan = scan(data, header)
     if found.verdict is Verdict.CORRUPT or (found.verdict is Verdict.TORN and not is_last):
         raise corrupt(path, found.end, found.detail)
@@ -168,7 +168,7 @@ def corrupt(path: Path, offset: int, detail: str) -> BlixardError:
     return BlixardError(
         Code.INTERNAL,
         f"the log is damaged: {path}, offset {offset}: {detail}. Acknowledged entries may be "
-        f"lost, so it will not be opened. Check the disk. {REMEDY}",
+        f"lost, so the log will not be opened. Check the disk. {REMEDY}",
     )
 
 

@@ -51,15 +51,15 @@ def decode_snapshot(content: bytes) -> Snapshot | str:
     """Return the snapshot in a file's content, or a description of the problem."""
     start = HEAD.size + hashlib.sha256().digest_size
     if len(content) < start:
-        return f"it is cut off after {len(content)} bytes"
+        return f"it is truncated after {len(content)} bytes"
     magic, version, index, length = HEAD.unpack_from(content)
     if magic != MAGIC:
-        return "it does not begin like a snapshot"
+        return "it does not start with a snapshot header"
     if version != VERSION:
-        return f"format version {version} is not known (only {VERSION} was ever written)"
+        return f"unknown format version {version} (expected {VERSION})"
     data = content[start:]
     if len(data) != length:
-        return f"it holds {len(data)} of {length} bytes"
+        return f"it contains {len(data)} of {length} bytes"
     digest = hashlib.sha256(content[: HEAD.size])
     digest.update(data)
     if digest.digest() != content[HEAD.size : start]:

@@ -26,7 +26,7 @@ def _fatal_unless_full(path: Path) -> Iterator[None]:
     except OSError as error:
         if is_full(error):
             raise
-        raise StorageError(f"{path}: it could not be synced: {error}") from error
+        raise StorageError(f"{path}: failed to sync: {error}") from error
 
 
 def sync_file(fd: int, path: Path) -> None:
@@ -97,6 +97,6 @@ def translated(directory: Path) -> Iterator[None]:
             raise full_error(directory, error) from error
         raise BlixardError(
             Code.UNAVAILABLE,
-            f"nothing could be written to {directory}: {error}; see to it and try again",
+            f"failed to write to {directory}: {error}; fix the cause and try again",
             retry_after=1.0,
         ) from error

@@ -50,11 +50,12 @@ def open_log(data: Path) -> RaftStore:
                     f"{data} has a cluster's certificates but its state is empty: mount the disk "
                     f"that holds {directory}. If the log is lost, do not put an older copy in its "
                     "place, because a voter that forgets what it acknowledged can lose committed "
-                    'changes. See "A node has lost its Raft log" in docs/operations/disaster-recovery.md',
+                    'changes. See "A node has lost its Raft log" in '
+                    "docs/operations/disaster-recovery.md",
                 )
             identity = new_identity()
             create_founder(directory, identity, ConfState(voters=(identity.node_id,)), ())
-            _log.info("made a new cluster", cluster=identity.cluster_id)
+            _log.info("bootstrapped a new cluster", cluster=identity.cluster_id)
     return RaftStore.open(directory)
 
 

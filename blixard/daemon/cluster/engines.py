@@ -95,9 +95,9 @@ class Settled:
     def _unsupported(self) -> BlixardError:
         return BlixardError(
             Code.UNSUPPORTED,
-            "the settings say in which etcd this node's cluster is, so it cannot change its "
-            "cluster while it runs: stop it, move its data directory away, set consensus.etcd "
-            "anew, and cluster.join to join the cluster that is there",
+            "this node's cluster is set by its etcd settings, so the node cannot change clusters "
+            "while it runs: stop the daemon, move its data directory away, update consensus.etcd, "
+            "and set cluster.join to join the cluster in that etcd",
         )
 
 
@@ -113,7 +113,7 @@ def _found_on_etcd(settings: Settings) -> Identity:
             Code.FAILED_PRECONDITION,
             f"{data} has a cluster's certificates, but there is no log at {etcd.prefix} in etcd: "
             "restore etcd from a backup, correct consensus.etcd, or move the directory away to "
-            "begin anew. The log of another engine does not move there",
+            "start a new cluster. A log from another consensus engine is not migrated to etcd",
         )
     return new_identity()
 

@@ -96,7 +96,8 @@ def from_log(settings: Settings, now_ms: int) -> Fresh:
     if state_of(data / "raft") is DirectoryState.SINGLE_NODE:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{data / 'raft'} is of a version without members, and has lost none: start the daemon",
+            f"{data / 'raft'} was written by a single-node version, so there is no lost quorum to "
+            "recover from: start the daemon",
         )
     store = RaftStore.open(data / "raft")
     try:
@@ -107,7 +108,8 @@ def from_log(settings: Settings, now_ms: int) -> Fresh:
         if own is None or own.id != store.identity.node_id:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"the log of {name} does not know it as a member yet: recover another node",
+                f"the log of {name} does not list the node as a member yet: run the recovery on "
+                "another node",
             )
         return _fresh(
             settings, trail, "recover", store.identity, now_ms=now_ms, after=last, state=state
@@ -128,7 +130,10 @@ def from_backup(settings: Settings, file: Path, now_ms: int) -> Fresh:
     except ValueError as error:
         raise invalid("--restore", f"{file} cannot be restored: {error}") from error
     except MemoryError:
-        why = "this process ran out of memory: raise its limit, or restore on a host with more"
+        why = (
+            "this process ran out of memory: raise its memory limit, or restore on a host with "
+            "more memory"
+        )
         raise invalid("--restore", f"{file} cannot be restored: {why}") from None
     data, name = Path(settings.node.data_dir), settings.node.name
     found = read_identity(data / "raft")
@@ -169,8 +174,8 @@ def _read_backup(file: Path) -> bytes:
             if not content.write(opened.read(MIB)):
                 return content.getvalue()
     raise ValueError(
-        f"it is longer than {format_bytes(limit)}, half of this host's memory or of this "
-        "process's limit (ulimit -v, -d): restore it with more memory"
+        f"the file is larger than {format_bytes(limit)}, which is half of this host's memory or "
+        "of this process's limit (ulimit -v, -d): restore it with more memory"
     )
 
 

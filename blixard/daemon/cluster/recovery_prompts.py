@@ -18,18 +18,20 @@ Changes that only other nodes have are lost: recover the node with the highest t
 the one with the highest entry.
 {others}Nodes that are still there must be stopped now. They join anew, under their old names, and
 find their VMs: docs/operations/disaster-recovery.md."""
-_TOKENS = "\nAll API tokens are revoked: the backup does not know which were since."
+_TOKENS = "\nAll API tokens will be revoked, because the backup does not include later revocations."
 
 
 def begin_anew(settings: Settings, backup: Path | None, *, yes: bool) -> int:
     """Prepare the recovery, ask for confirmation, apply it, and return the exit code."""
     if settings.consensus.engine == "etcd":
-        _say("blixardd: error: the log is in etcd: restore that, by etcdctl snapshot restore")
+        _say(
+            "blixardd: error: the log is stored in etcd: restore etcd with etcdctl snapshot restore"
+        )
         return 1
     data, now_ms = Path(settings.node.data_dir), time.time_ns() // 1_000_000
     try:
         if finish(data):
-            _say("finished what an earlier attempt had begun: start the daemon")
+            _say("completed an interrupted recovery: start the daemon")
             return 0
         if backup is None:
             fresh = from_log(settings, now_ms)
@@ -57,15 +59,15 @@ def warning(fresh: Fresh) -> str:
         index=fresh.after.index,
         term=fresh.after.term,
         newest=newest.strftime("%Y-%m-%d %H:%M:%S UTC"),
-        others=f"The members {lost} are strangers to it from then on.\n" if lost else "",
+        others=f"These nodes will no longer be members: {lost}.\n" if lost else "",
     )
 
 
 def _agreed() -> bool:
     if not sys.stdin.isatty():
-        _say("nobody is here to ask: --yes does it")
+        _say("cannot ask for confirmation without a terminal: use --yes")
         return False
-    sys.stderr.write("Type yes to do it: ")
+    sys.stderr.write("Type yes to continue: ")
     sys.stderr.flush()
     return sys.stdin.readline().strip() == "yes"
 

@@ -47,7 +47,7 @@ class Presence:
         """Wait for the cluster state, or initialize it. :param tell: receives status messages."""
         identity = self._engine.identity
         if not self._state().cluster_id:
-            tell("waiting for the cluster to answer")
+            tell("waiting for the cluster to respond")
             # A node that has just joined has no state until it has contact with the leader.
             try:
                 await self._consensus.read_index()
@@ -58,7 +58,7 @@ class Presence:
             return
         if not self._votes():
             tell("waiting for the cluster to send its state")
-            _log.info("waits for the cluster's state", cluster=identity.cluster_id)
+            _log.info("waiting for the cluster state", cluster=identity.cluster_id)
             await self._receive()
             return
         window_ms = self._settings.consensus.result_window_seconds * 1000
@@ -74,7 +74,9 @@ class Presence:
         async for _ in self._consensus.watch():
             if self._state().cluster_id:
                 return
-        raise BlixardError(Code.UNAVAILABLE, "the node stopped before it had the cluster's state")
+        raise BlixardError(
+            Code.UNAVAILABLE, "the node stopped before it received the cluster state"
+        )
 
     async def describe(self, record: NodeRecord) -> None:
         """Store the node's record in the state, now or as soon as the cluster has quorum."""
@@ -84,7 +86,7 @@ class Presence:
             if error.code is not Code.UNAVAILABLE:
                 raise
             # Do not block startup: the other members need this node to be up to reach quorum.
-            _log.warning("the cluster cannot decide anything yet: most voters have to be up")
+            _log.warning("waiting for quorum to register this node")
             self._later(until_decided(partial(self._put, record)))
         if legible(record, self._state().level) != record:
             self._later(self._put_whole(record))

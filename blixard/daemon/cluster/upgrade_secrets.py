@@ -31,4 +31,6 @@ async def seal_old_secrets(
         await propose(c.SealVm(uuid=vm.uuid, user_data=sealed))
     if clear:
         await snapshot()
-        _log.warning("sealed user-data that an earlier version kept in the clear", vms=len(clear))
+        _log.warning(
+            "encrypted user-data that an earlier version stored as plaintext", vms=len(clear)
+        )

@@ -36,8 +36,8 @@ async def find_accelerator(settings: Settings) -> Accelerator:
     found = await probe()
     if found is Accelerator.TCG:
         _log.warning(
-            "KVM is there but ran no guest; guests are emulated and slow. "
-            "Say vm.accelerator = 'kvm' to use it all the same"
+            "KVM is present but failed to run a probe guest; guests are emulated and slow. Set "
+            "vm.accelerator = 'kvm' to use KVM anyway"
         )
     await in_thread(lambda: _keep(kept, f"{mark} {found.value}\n"))
     return found
@@ -81,4 +81,4 @@ def _keep(kept: Path, line: str) -> None:
     try:
         kept.write_text(line)
     except OSError as error:
-        _log.warning("cannot keep which accelerator was found", error=str(error))
+        _log.warning("failed to cache the detected accelerator", error=str(error))

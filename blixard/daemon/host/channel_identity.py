@@ -48,5 +48,5 @@ async def host_of(told: str, member: MemberRecord) -> str:
     try:
         found = await asyncio.get_running_loop().getaddrinfo(host, 0, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError) as error:  # UnicodeError: not a valid host name
-        raise BlixardError(Code.UNAVAILABLE, f"{host} has no address: {error}") from error
+        raise BlixardError(Code.UNAVAILABLE, f"cannot resolve {host}: {error}") from error
     return str(found[0][4][0])

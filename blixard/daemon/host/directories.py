@@ -11,8 +11,8 @@ from blixard.images.blobs.layout import make_passable
 from blixard.model.errors import BlixardError, Code
 
 _EDIT = (
-    "its unit, or a mount, keeps it from writing there: make it yourself (mkdir -p), then sudo "
-    "systemctl edit blixardd, and in [Service] ReadWritePaths={}"
+    "the systemd unit or a mount prevents writing there: create the directory yourself (mkdir "
+    "-p), then run sudo systemctl edit blixardd and add under [Service]: ReadWritePaths={}"
 )
 
 
@@ -33,6 +33,6 @@ def prepare(settings: Settings) -> None:
             remedy = f"; {_EDIT.format(directory)}" if error.errno == errno.EROFS else ""
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"cannot make the directory {directory}: {error.strerror}{remedy}",
+                f"cannot create the directory {directory}: {error.strerror}{remedy}",
                 field=setting,
             ) from error

@@ -31,7 +31,7 @@ async def make_backend(
     except ImportError as error:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"the Python bindings of libvirt are missing ({error}): install python3-libvirt",
+            f"the libvirt Python bindings are missing ({error}): install python3-libvirt",
         ) from error
     accelerator = await find_accelerator(settings)
     return LibvirtBackend(

@@ -46,7 +46,7 @@ async def announce(who: NodeIdentity, listener: str) -> None:
 
 def failed(error: BaseException) -> None:
     """Log a failed announcement. The node keeps serving."""
-    _log.warning("cannot announce this node by multicast DNS", error=str(error) or repr(error))
+    _log.warning("failed to announce this node by multicast DNS", error=str(error) or repr(error))
 
 
 def _instance(who: NodeIdentity) -> str:

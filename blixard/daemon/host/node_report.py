@@ -55,7 +55,9 @@ async def _host_facts(backend: Backend) -> HostFacts:
         except BlixardError as error:
             if error.code is not Code.UNAVAILABLE:
                 raise
-            _log.warning("waiting for the hypervisor to describe the host", error=str(error))
+            _log.warning(
+                "waiting for the hypervisor to report the host's capabilities", error=str(error)
+            )
         await asyncio.sleep(RETRY_SECONDS)
 
 

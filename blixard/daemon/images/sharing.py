@@ -118,7 +118,7 @@ class ImageSharing:
             return await start(begin, listening)
         except OSError as error:
             raise BlixardError(
-                Code.UNAVAILABLE, f"cannot start the process that moves images: {error}"
+                Code.UNAVAILABLE, f"cannot start the image transfer process: {error}"
             ) from error
         finally:
             if listening is not None:
@@ -131,7 +131,7 @@ class ImageSharing:
             return listen(address)
         except OSError as error:
             _log.warning(
-                "cannot listen for nodes that fetch images: they get them more slowly",
+                "failed to listen for image data channels, falling back to slower peer streams",
                 address=address,
                 error=error.strerror,
                 remedy="set p2p.bind_address to a free port",

@@ -82,7 +82,7 @@ class ImageWays:
             raise _silent(peer) from error
         except msgspec.MsgspecError as error:
             raise BlixardError(
-                Code.UNAVAILABLE, f"{peer} answered what makes no sense: {error}"
+                Code.UNAVAILABLE, f"{peer} sent an invalid reply: {error}"
             ) from error
         finally:
             line.close()
@@ -102,7 +102,7 @@ class ImageWays:
     def _found(self, peer: str) -> MemberRecord:
         member = self._member(peer)
         if member is None:
-            raise BlixardError(Code.UNAVAILABLE, f"{peer} is no member of the cluster now")
+            raise BlixardError(Code.UNAVAILABLE, f"{peer} is not a member of the cluster")
         return member
 
     async def _open(
@@ -159,11 +159,11 @@ class ImageAnswers:
         if first is None:
             return  # the peer disconnected
         if member is None:
-            raise BlixardError(Code.PERMISSION_DENIED, "only members are given images")
+            raise BlixardError(Code.PERMISSION_DENIED, "only nodes of the cluster can fetch images")
         try:
             wanted = _wanted.decode(first)
         except msgspec.MsgspecError as error:
-            raise invalid("image", f"{member.name} asked what makes no sense: {error}") from error
+            raise invalid("image", f"{member.name} sent an invalid request: {error}") from error
         check_sha256(wanted.sha256)
         if wanted.carrier is Carrier.LANE:
             peer = peer_of(self._cluster_id, member)
@@ -174,7 +174,7 @@ class ImageAnswers:
         with daemon_end:
             with mover_end:
                 await self._keeper.serve(member.name, wanted.sha256, wanted.carrier, mover_end)
-            inward = spawn(_write_all(frames, daemon_end), name="image line", on_failure=_ended)
+            inward = spawn(_write_all(frames, daemon_end), name="image stream", on_failure=_ended)
             try:
                 while piece := await _read(daemon_end):
                     yield piece
@@ -186,7 +186,8 @@ class ImageAnswers:
 def shares_none(number: int, frames: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
     """Refuse a peer's image request because sharing is disabled. :raises BlixardError:"""
     raise BlixardError(
-        Code.FAILED_PRECONDITION, "it shares no images: p2p.enable_image_sharing is false there"
+        Code.FAILED_PRECONDITION,
+        "the node does not share images: p2p.enable_image_sharing is false on that node",
     )
 
 
@@ -199,7 +200,7 @@ async def _carry(line: Line, ours: socket.socket) -> None:
                 yield await line.read()
 
     with ours:
-        inward = spawn(_write_all(frames(), ours), name="image line", on_failure=_ended)
+        inward = spawn(_write_all(frames(), ours), name="image stream", on_failure=_ended)
         try:
             with suppress(BlixardError):
                 while piece := await _read(ours):
@@ -236,8 +237,8 @@ def _pair() -> tuple[socket.socket, socket.socket]:
 
 
 def _silent(peer: str) -> BlixardError:
-    return BlixardError(Code.UNAVAILABLE, f"{peer} does not answer", retry_after=1.0)
+    return BlixardError(Code.UNAVAILABLE, f"{peer} is unreachable", retry_after=1.0)
 
 
 def _ended(error: BaseException) -> None:
-    _log.error("carrying an image failed on a defect", exc_info=error)
+    _log.error("unexpected error while relaying an image", exc_info=error)

@@ -32,16 +32,14 @@ async def enter_first(settings: Settings, tell: Callable[[str], None]) -> None:
     data = Path(settings.node.data_dir)
     try:
         if await in_thread(lambda: staging.complete(data)):
-            _log.info("took the files of a new member")
+            _log.info("installed the staged files for the new cluster")
         if await in_thread(lambda: _is_new(data)) and settings.cluster.join:
             token = await in_thread(lambda: _token(Path(settings.cluster.join_token_file)))
             await _join(settings, token, tell)
             await in_thread(lambda: staging.decide(data))
             await in_thread(lambda: staging.complete(data))
     except OSError as error:
-        raise BlixardError(
-            Code.UNAVAILABLE, f"{data}: cannot change files there: {error}"
-        ) from error
+        raise BlixardError(Code.UNAVAILABLE, f"cannot write to {data}: {error}") from error
 
 
 async def _join(settings: Settings, token: str, tell: Callable[[str], None]) -> None:
@@ -55,7 +53,7 @@ async def _join(settings: Settings, token: str, tell: Callable[[str], None]) -> 
             if error.code is not Code.UNAVAILABLE:
                 raise
             if last_error != error.message:
-                _log.warning("cannot join the cluster yet", error=error.message)
+                _log.warning("failed to join the cluster, retrying", error=error.message)
             last_error = error.message
             tell(f"joining {', '.join(settings.cluster.join)}: {last_error}")
             await asyncio.sleep(RETRY_SECONDS)
@@ -73,6 +71,6 @@ def _token(path: Path) -> str:
     except (OSError, ValueError) as error:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"the enrolment token cannot be read: {error}",
+            f"cannot read the enrolment token: {error}",
             field="cluster.join_token_file",
         ) from error

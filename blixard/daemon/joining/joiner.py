@@ -72,10 +72,11 @@ class Joiner:
                 failures.append(f"{address}: {error.message}")
             except OSError as error:
                 raise BlixardError(
-                    Code.UNAVAILABLE, f"{self._data}: cannot keep a member's files there: {error}"
+                    Code.UNAVAILABLE,
+                    f"cannot store the files for the new cluster in {self._data}: {error}",
                 ) from error
         raise BlixardError(
-            Code.UNAVAILABLE, f"no member lets this host in: {'; '.join(failures)}", retry_after=2.0
+            Code.UNAVAILABLE, f"no node admitted this host: {'; '.join(failures)}", retry_after=2.0
         )
 
     async def _by(self, address: str, token: str, presented: PresentedEnrolment) -> NodeIdentity:
@@ -91,15 +92,15 @@ class Joiner:
         if why := await why_none_reached(reply.members, reply.ca_certificate):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"the cluster takes {made.request.name} in, but it reaches none of the members: "
-                f"{why}. Set cluster.advertise_address on them to an address that others can "
-                "connect to, open that port, and join again with the same token",
+                f"the cluster admitted {made.request.name}, but this host cannot reach any of its "
+                f"nodes: {why}. Set cluster.advertise_address on those nodes to an address that "
+                "other hosts can connect to, open that port, and join again with the same token",
             )
         on_etcd = self._settings.consensus.engine == "etcd"
         staged = partial(staging.stage, self._data, made, reply, left=self._left, on_etcd=on_etcd)
         identity = await in_thread(staged)
         _log.info(
-            "was admitted to a cluster", cluster=identity.cluster_id, id=identity.number, by=address
+            "admitted to the cluster", cluster=identity.cluster_id, id=identity.number, by=address
         )
         return identity
 
@@ -123,7 +124,10 @@ class Joiner:
     def _begin(self, presented: PresentedEnrolment, there: str) -> Attempt:
         address = member_address(self._settings.cluster, there)
         if address.endswith(":0"):
-            raise invalid("cluster.advertise_address", "missing: the port of bind_address is 0")
+            raise invalid(
+                "cluster.advertise_address",
+                "missing: required because the port of bind_address is 0",
+            )
         return attempt.begin(
             self._data,
             token_id=presented.id,

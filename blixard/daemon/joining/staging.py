@@ -140,7 +140,7 @@ def _keys(made: Attempt, reply: JoinClusterReply, who: NodeIdentity) -> dict[str
     # A voter older than 0.4.0 certifies no peer ID; the node renews the certificate at startup.
     ids = ("", id_of(read_peer_key(made.peer_key_pem)) if made.peer_key_pem else "")
     if not fits or identity_of(certificate) != who or certified_id(certificate) not in ids:
-        raise BlixardError(Code.INTERNAL, "the certificate that came is not the one asked for")
+        raise BlixardError(Code.INTERNAL, "the received certificate does not match the request")
     secrets = open_secrets(reply.secrets, key, who)
     files = authority.files(reply.ca_certificate.encode(), secrets.ca_key or None) | {
         NODE: node_file(key, certificate, ca),

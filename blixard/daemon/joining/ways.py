@@ -95,7 +95,7 @@ async def _why_not(address: str, right: Callable[[list[bytes]], bool]) -> str:
         chain, _ = await certificates_shown(*parse_bind_address(address), SECONDS)
     except BlixardError as error:
         return error.message
-    return "" if right(chain) else f"{address}: another host or program answers there"
+    return "" if right(chain) else f"{address}: a different host or program responded"
 
 
 def _sha256(certificate: bytes) -> str:

@@ -132,7 +132,7 @@ class MigrationTunnels:
 
     def _found(self, name: str) -> MemberRecord:
         if (member := self._member(name)) is None:
-            raise BlixardError(Code.UNAVAILABLE, f"{name} is no member of the cluster now")
+            raise BlixardError(Code.UNAVAILABLE, f"{name} is not a member of the cluster")
         self._names[member.id] = name
         return member
 
@@ -147,8 +147,8 @@ class MigrationTunnels:
         except OSError as error:
             raise BlixardError(
                 Code.UNAVAILABLE,
-                f"cannot listen on {self._address} for VMs that move: {error.strerror}; "
-                "set migration.bind_address to a free port",
+                f"cannot listen for migrations on {self._address}: {error.strerror}; set "
+                "migration.bind_address to a free port",
             ) from error
         with listening:
             try:
@@ -157,5 +157,5 @@ class MigrationTunnels:
                 )
             except OSError as error:
                 raise BlixardError(
-                    Code.UNAVAILABLE, f"cannot start the process that carries migrations: {error}"
+                    Code.UNAVAILABLE, f"cannot start the migration tunnel process: {error}"
                 ) from error

@@ -110,7 +110,7 @@ class Renewal:
         try:
             await self._look()
         except BlixardError as error:
-            _log.error("cannot renew the node's certificate", error=str(error))
+            _log.error("failed to renew the node's certificate", error=str(error))
 
     async def renew(self) -> NodeCredentials:
         """Renew the certificate now. Concurrent callers share one renewal.

@@ -207,13 +207,13 @@ class MemberListener:
             else:
                 assert isinstance(reply, RenewCertificateReply)
                 return reply
-        reasons = "; ".join(refusals) or "there is no other one"
+        reasons = "; ".join(refusals) or "there is no other voter"
         raise BlixardError(Code.FAILED_PRECONDITION, f"no voter issued a certificate: {reasons}")
 
     async def ask(self, node: str, request: Value) -> Value:
         """Implement `blixard.services.base.node_context.Ask`."""
         if not (number := self._number_of(node)):
-            raise BlixardError(Code.UNAVAILABLE, f"node {node} is no member of the cluster now")
+            raise BlixardError(Code.UNAVAILABLE, f"node {node} is not a member of the cluster")
         call = Call(
             method=_OF_REQUEST[type(request)],
             request=request,
@@ -225,7 +225,9 @@ class MemberListener:
 
     def locate(self, member: int, address: str) -> None:
         """Use this address for the member from now on."""
-        _log.info("was told where a member is", member=self._name_of(member), address=address)
+        _log.info(
+            "received a new address for a node", member=self._name_of(member), address=address
+        )
         self.wire.heard(member, address)
 
     def strays(self) -> Mapping[int, str]:
@@ -255,7 +257,7 @@ class MemberListener:
         self.wire.present(credentials)
         self._calls.present(credentials)
         if self._images is not None:
-            self._begin(self._images.adopt(credentials), "certificate of lanes")
+            self._begin(self._images.adopt(credentials), "certificate of data channels")
         self._begin(self._tunnels.adopt(credentials), "certificate of tunnels")
 
     async def close(self) -> None:
@@ -320,7 +322,7 @@ class MemberListener:
     async def _follow_moves(self) -> None:
         """Notify the other members when this host's address changes."""
         async for address in moves(self._settings.cluster, self.address, self._another):
-            _log.info("this host has another address", before=self.address, now=address)
+            _log.info("this host's address changed", before=self.address, now=address)
             self.address = address
             self.wire.moved(address)
             self._calls.moved(address)

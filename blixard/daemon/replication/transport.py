@@ -62,13 +62,17 @@ class TunnelWays:
         if first is None:
             return  # the peer disconnected
         if member is None:
-            raise BlixardError(Code.PERMISSION_DENIED, "only members send copies")
+            raise BlixardError(
+                Code.PERMISSION_DENIED, "only nodes of the cluster can send replicas"
+            )
         if self._admit is None:
-            raise BlixardError(Code.UNAVAILABLE, "it does not serve yet", retry_after=1.0)
+            raise BlixardError(
+                Code.UNAVAILABLE, "the replica node is not ready yet", retry_after=1.0
+            )
         try:
             wanted = msgspec.msgpack.decode(first, type=_Wanted)
         except (msgspec.DecodeError, UnicodeError) as error:
-            raise invalid("vm", f"{member.name} asked what makes no sense: {error}") from error
+            raise invalid("vm", f"{member.name} sent an invalid request: {error}") from error
         serve = await self._admit(member.name, wanted.uuid, wanted.epoch)
 
         async def reach(stream: str) -> socket.socket:
@@ -81,7 +85,7 @@ class TunnelWays:
 
     async def _ask(self, holder: str, wanted: _Wanted) -> TunnelOffer:
         if (member := self._state().members.get(holder)) is None:
-            raise BlixardError(Code.UNAVAILABLE, f"{holder} is no member of the cluster now")
+            raise BlixardError(Code.UNAVAILABLE, f"{holder} is not a member of the cluster")
         line = self._lines.open(member.id, STANDBY)
         try:
             async with asyncio.timeout(ANSWER_SECONDS):
@@ -89,13 +93,13 @@ class TunnelWays:
                 await line.write(msgspec.msgpack.encode(wanted))
                 offer = msgspec.msgpack.decode(await line.read(), type=TunnelOffer)
         except TimeoutError as error:
-            raise BlixardError(Code.UNAVAILABLE, f"{holder} does not answer") from error
+            raise BlixardError(Code.UNAVAILABLE, f"{holder} is unreachable") from error
         except (msgspec.DecodeError, UnicodeError) as error:
-            why = f"{holder} answered what makes no sense: {error}"
+            why = f"{holder} sent an invalid reply: {error}"
             raise BlixardError(Code.UNAVAILABLE, why) from error
         except Unreachable as error:
             self._lines.revive(member.id, STANDBY)
-            raise BlixardError(Code.UNAVAILABLE, f"{holder} does not answer") from error
+            raise BlixardError(Code.UNAVAILABLE, f"{holder} is unreachable") from error
         finally:
             line.close()
         return msgspec.structs.replace(offer, node=holder)
@@ -105,4 +109,4 @@ def _pair() -> tuple[socket.socket, socket.socket]:
     try:
         return socket.socketpair()
     except OSError as error:
-        raise BlixardError(Code.UNAVAILABLE, f"cannot make a socket: {error.strerror}") from error
+        raise BlixardError(Code.UNAVAILABLE, f"cannot create a socket: {error.strerror}") from error

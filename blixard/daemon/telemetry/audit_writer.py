@@ -72,7 +72,7 @@ class AuditWriter:
         except OSError as error:
             if not is_full(error):
                 raise
-            _log.error("no space for the audit log: trying again", error=str(error))
+            _log.error("no disk space for the audit log, retrying", error=str(error))
             self._pending.set()
             return FULL_SECONDS
         return PACE_SECONDS

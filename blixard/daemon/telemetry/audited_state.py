@@ -21,7 +21,7 @@ def open_trail(trail: Trail) -> None:
         trail.open()
     except OSError as error:
         raise BlixardError(
-            Code.UNAVAILABLE, f"{trail.directory}: cannot keep the audit log: {error}"
+            Code.UNAVAILABLE, f"cannot open the audit log in {trail.directory}: {error}"
         ) from error
 
 
@@ -38,7 +38,10 @@ def audited(trail: Trail) -> StateMachine:
         """Record a gap if the snapshot is ahead of the audit log, which is newer or was moved."""
         if index > trail.index:
             gap = audit.lost(machine.state, trail.index + 1, index)
-            _log.warning("the audit log lacks entries that a snapshot replaced", gap=gap.resource)
+            _log.warning(
+                "audit log has a gap: a snapshot replaced entries that were not recorded",
+                gap=gap.resource,
+            )
             trail.changed(index, gap)
 
     machine = StateMachine(applied=applied, restored=restored)

@@ -60,8 +60,9 @@ class SocketLink:
         """Send one frame; see `Link`. Frames from different threads are never interleaved."""
         if len(header) > MAX_HEADER_BYTES or len(body) > MAX_BODY_BYTES:
             raise ValueError(
-                f"a frame has a header of {MAX_HEADER_BYTES} bytes and a body of {MAX_BODY_BYTES} "
-                f"at most, not {len(header)} and {len(body)}"
+                f"the frame is too large: the header has {len(header)} bytes (maximum "
+                f"{MAX_HEADER_BYTES}) and the body has {len(body)} bytes (maximum "
+                f"{MAX_BODY_BYTES})"
             )
         with self._sending:
             self._check_open()
@@ -86,7 +87,7 @@ class SocketLink:
                 return None
             header_bytes, body_bytes = _LENGTHS.unpack(self._lengths)
             if header_bytes > MAX_HEADER_BYTES or body_bytes > MAX_BODY_BYTES:
-                raise LinkBroken(f"{self.peer} sent what is no frame")
+                raise LinkBroken(f"{self.peer} sent an invalid frame")
             # Most frames are small, so the buffers grow only on demand.
             if header_bytes > len(self._header):
                 self._header = memoryview(bytearray(header_bytes))
@@ -158,7 +159,7 @@ class SocketLink:
                 with self._using:
                     while left:
                         if not (count := self._read(left)):
-                            raise self._broken("it ended in the middle")
+                            raise self._broken("unexpected end of stream")
                         left = left[count:]
             except ssl.SSLWantWriteError:
                 self._wait(select.POLLOUT)
@@ -185,7 +186,7 @@ class SocketLink:
         poll = select.poll()
         poll.register(self._socket, event)
         if not poll.poll(None if seconds is None else seconds * 1000):
-            raise self._broken("it reads nothing")
+            raise self._broken("the peer stopped reading")
 
     def _check_open(self) -> None:
         if self._ended:
@@ -193,5 +194,5 @@ class SocketLink:
 
     def _broken(self, why: object) -> LinkBroken:
         if self._ended:
-            return LinkBroken(f"the connection with {self.peer} was closed")
-        return LinkBroken(f"the connection with {self.peer} broke: {why}")
+            return LinkBroken(f"the connection to {self.peer} was closed")
+        return LinkBroken(f"the connection to {self.peer} failed: {why}")

@@ -40,24 +40,28 @@ def dial(
     try:
         plain = socket.create_connection((host, port), timeout=CONNECT_SECONDS)
     except OSError as error:
-        raise NoWay(f"no connection to {peer.name} at {host}:{port}: {error}") from error
+        raise NoWay(f"cannot connect to {peer.name} at {host}:{port}: {error}") from error
     try:
         plain.settimeout(OPENING_SECONDS)
         prepare(plain)
         connection = context.wrap_socket(plain, server_hostname=peer.host)
     except OSError as error:
         plain.close()
-        raise NoWay(f"no lane to {peer.name} at {host}:{port}: {error}") from error
+        raise NoWay(
+            f"cannot open a data channel to {peer.name} at {host}:{port}: {error}"
+        ) from error
     try:
         if uri_of(connection) != peer.uri:
-            raise NoWay(f"who answers at {host}:{port} is not {peer.name}")
+            raise NoWay(f"the server at {host}:{port} is not node {peer.name}")
         connection.sendall(ticket + bytes.fromhex(about))
         if refusal := receive_exactly(connection, receive_exactly(connection, 1)[0]):
-            raise LinkBroken(f"{peer.name} refuses the lane: {refusal.decode('ascii', 'replace')}")
+            raise LinkBroken(
+                f"{peer.name} refused the data channel: {refusal.decode('ascii', 'replace')}"
+            )
         return SocketLink(connection, peer.name, Carrier.LANE)
     except OSError as error:
         connection.close()
-        raise NoWay(f"the lane to {peer.name} did not open: {error}") from error
+        raise NoWay(f"failed to open the data channel to {peer.name}: {error}") from error
     except BaseException:
         connection.close()
         raise
@@ -90,7 +94,7 @@ def receive_exactly(connection: socket.socket, count: int) -> bytes:
     while len(received) < count:
         piece = connection.recv(count - len(received))
         if not piece:
-            raise ConnectionError("the other side ended the connection")
+            raise ConnectionError("the peer closed the connection")
         received += piece
     return received
 

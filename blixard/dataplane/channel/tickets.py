@@ -31,7 +31,7 @@ class TicketRefused(Exception):
     """The presented ticket is not valid."""
 
     def __init__(self, why: Refusal) -> None:
-        super().__init__(f"the ticket is refused: {why.value}")
+        super().__init__(f"the ticket was refused: {why.value}")
         self.why = why
 
 

@@ -115,7 +115,7 @@ class Keeper(Generic[Heard]):
 
     def gone(self) -> BlixardError:
         """Return the error that reports an exited sidecar."""
-        return BlixardError(Code.UNAVAILABLE, f"{self._kind.name} ended", retry_after=1.0)
+        return BlixardError(Code.UNAVAILABLE, f"{self._kind.name} exited", retry_after=1.0)
 
     async def close(self) -> None:
         """Ask the sidecar to shut down cleanly, and wait for its exit."""
@@ -143,7 +143,7 @@ class Keeper(Generic[Heard]):
                     answer.set_exception(self.gone())
         code = await process.ended()
         if not process.is_let_go:
-            _log.warning(f"{self._kind.name} ended", exit_code=code)
+            _log.warning(f"{self._kind.name} exited", exit_code=code)
             self._died(process)
 
     def _rest(self, process: Sidecar[Heard]) -> None:

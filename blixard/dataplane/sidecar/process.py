@@ -79,7 +79,7 @@ class Sidecar(Generic[Heard]):
         async with self._writing:
             while True:
                 if self._control.fileno() < 0:
-                    raise BrokenPipeError(errno.EPIPE, f"{self.kind.name} has ended")
+                    raise BrokenPipeError(errno.EPIPE, f"{self.kind.name} has exited")
                 try:
                     socket.send_fds(self._control, data, numbers)
                 except BlockingIOError:
@@ -101,7 +101,7 @@ class Sidecar(Generic[Heard]):
         try:
             return self.kind.heard.decode(data)
         except msgspec.MsgspecError as error:  # it parses untrusted input, so may be compromised
-            _log.error(f"{self.kind.name} makes no sense: it is killed", why=str(error))
+            _log.error(f"killing {self.kind.name}, which sent an invalid message", why=str(error))
             with suppress(ProcessLookupError):
                 self._process.kill()
             return None
@@ -124,7 +124,7 @@ class Sidecar(Generic[Heard]):
             with suppress(ProcessLookupError):
                 self._process.kill()
             if self.kind.may_hang:
-                _log.warning(f"{self.kind.name} has not ended: it is left behind", pid=self.pid)
+                _log.warning(f"abandoning {self.kind.name}, which did not exit", pid=self.pid)
                 return None
             return await self._process.wait()
 

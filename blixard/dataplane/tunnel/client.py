@@ -22,11 +22,14 @@ from blixard.dataplane.tunnel import names
 from blixard.model.errors import BlixardError, Code
 from blixard.model.tunnel import TunnelOffer
 
-CARRIER = Kind("blixard.dataplane.tunnel", "the process that carries migrations", m.to_daemon)
+CARRIER = Kind("blixard.dataplane.tunnel", "the tunnel process", m.to_daemon)
 CarrierProcess = Sidecar[m.ToDaemon]
 Answered = TypeVar("Answered", bound=Answer)
 
-_REMEDY = ": open this port there for this node, or choose another one by migration.bind_address"
+_REMEDY = (
+    ": allow connections from this node to that port on the target node, or choose another port "
+    "with migration.bind_address"
+)
 _log = structlog.get_logger(__name__)
 
 Reach = Callable[[str], Awaitable[socket.socket]]
@@ -83,7 +86,7 @@ class TunnelEnd:
         await self.leave()
         await self.ended()
 
-    async def leave(self, why: str = "it was closed") -> None:
+    async def leave(self, why: str = "the tunnel was closed") -> None:
         """Ask the tunnel process to close the tunnel, without waiting."""
         with suppress(ConnectionError):  # the process has exited, which closed the tunnel
             await self.process.say(m.Close(tunnel=self.number, why=why))
@@ -124,7 +127,7 @@ class Carrier:
         process = await self.keeper.needed()
         for before in tuple(self._ends.values()):
             if before.operation == operation and before.reach is not None:
-                await before.leave("another attempt has begun")
+                await before.leave("a new attempt replaced the tunnel")
         end = self._end(process, peer, operation)
         end.reach = reach
         answer = await self._ask(
@@ -212,12 +215,12 @@ class Carrier:
     def _died(self, process: CarrierProcess) -> None:
         for end in tuple(self._ends.values()):
             if end.process is process:
-                self._over(end, f"{CARRIER.name} ended")
+                self._over(end, f"{CARRIER.name} exited")
 
     def _over(self, end: TunnelEnd, why: str) -> None:
         del self._ends[end.number]
         log = _log.debug if end.operation.startswith(names.OF_COPY) else _log.info
-        log("a tunnel has ended", operation=end.operation, node=end.peer, why=why)
+        log("tunnel closed", operation=end.operation, node=end.peer, why=why)
         end.over(why)
 
     async def _reach(self, process: CarrierProcess, asked: m.Reach) -> None:
@@ -226,7 +229,7 @@ class Carrier:
         with suppress(ConnectionError):  # the process has ended
             try:
                 if end is None or end.reach is None:
-                    raise BlixardError(Code.UNAVAILABLE, "the tunnel has ended")
+                    raise BlixardError(Code.UNAVAILABLE, "the tunnel is closed")
                 connection = await end.reach(asked.stream)
             except BlixardError as error:
                 await process.say(m.Reached(call=asked.call, problem=error.message))

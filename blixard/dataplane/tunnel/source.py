@@ -61,7 +61,7 @@ class Source:
                 try:
                     local, _ = listening.accept()
                 except OSError as error:
-                    self._tunnel.end(f"nothing can connect to it any more: {error}")
+                    self._tunnel.end(f"the tunnel can no longer accept local connections: {error}")
                     return
                 threading.Thread(
                     target=self._carry, args=(stream, local), name=stream, daemon=True
@@ -74,9 +74,11 @@ class Source:
                 ticket = self._tickets[stream].get(timeout=OPENING_SECONDS)
                 lane = self._dial(names.of_stream(self._key, stream), ticket)
             except queue.Empty:
-                self._tunnel.end(f"{self._tunnel.peer} lets no connection for {stream} in")
+                self._tunnel.end(
+                    f"{self._tunnel.peer} did not admit a connection for the {stream} stream"
+                )
             except (NoWay, LinkBroken) as error:
-                self._tunnel.end(f"no connection for {stream}: {error}")
+                self._tunnel.end(f"cannot open a connection for the {stream} stream: {error}")
             else:
                 lane.be_patient()
                 with self._tunnel.holds(lane):

@@ -38,7 +38,9 @@ class Target:
         self._about = names.of_tunnel(operation)
         self.ticket = tickets.issue(peer, self._about)
         self._streams = {names.of_stream(self.ticket, stream): stream for stream in names.STREAMS}
-        self._late = threading.Timer(TICKET_SECONDS, tunnel.end, ["it was not opened in time"])
+        self._late = threading.Timer(
+            TICKET_SECONDS, tunnel.end, ["the tunnel was not opened in time"]
+        )
         self._late.daemon = True
         self._late.start()
 
@@ -64,7 +66,9 @@ class Target:
             try:
                 local = self._reach(stream)
             except OSError as error:
-                self.tunnel.end(f"{stream} leads nowhere: {error}")
+                self.tunnel.end(
+                    f"cannot connect the {stream} stream to its local destination: {error}"
+                )
                 return
             with self.tunnel.holds(local):
                 carry(local, link, self._count)

@@ -61,7 +61,7 @@ class Tunnel:
                         self.end(f"{self.peer}: {words(frame[1])}")
                     elif frame[0]:
                         said(frame[0].decode(errors="replace"), bytes(frame[1]))
-                self.end(f"{self.peer} has ended it")
+                self.end(f"{self.peer} closed the tunnel")
             except LinkBroken as error:
                 self.end(str(error))
             self._heard.set()
@@ -69,13 +69,15 @@ class Tunnel:
     def met(self) -> None:
         """Wait for the peer's first frame. :raises LinkBroken: if the tunnel has ended."""
         if not self._heard.wait(self._silent_seconds):
-            self.end(f"{self.peer} says nothing")
+            self.end(f"{self.peer} did not respond")
         if self.is_over:
             raise LinkBroken(self._why)
 
     def say(self, word: str, more: bytes = b"") -> None:
         """Send a message name and payload to the peer over the heartbeat channel."""
-        assert self._pulse is not None, "live() comes before say()"
+        assert self._pulse is not None, (
+            "the heartbeat channel must be running before a message is sent"
+        )
         with suppress(LinkBroken):  # `live` detects the broken link and ends the tunnel
             self._pulse.send(word.encode(), more)
 
@@ -132,7 +134,7 @@ class Tunnel:
                 pulse.send(b"")
             if self._over.wait(self._silent_seconds / _BEATS):
                 return
-        self.end(f"{self.peer} has been silent for {self._silent_seconds:g} seconds")
+        self.end(f"no heartbeat from {self.peer} for {self._silent_seconds:g} seconds")
 
 
 def words(said: memoryview) -> str:

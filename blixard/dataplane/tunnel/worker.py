@@ -96,7 +96,7 @@ class Worker:
                 self._contexts = Contexts(message.credentials, TUNNELS)
                 self._listener.contexts = self._contexts
             case m.Begin():
-                raise AssertionError("it begins once")
+                raise AssertionError("the tunnel process receives Begin only once")
 
     def _tunnel(self, order: m.Admit | m.Open) -> Tunnel:
         def ended(why: str) -> None:

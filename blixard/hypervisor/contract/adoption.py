@@ -78,7 +78,10 @@ def discardable(domains: tuple[ForeignDomain, ...], name: str) -> ForeignDomain:
     for domain in domains:
         if domain.name == name:
             if not domain.left_over:
-                message = f"domain {name} is somebody else's: virsh undefine {name} removes it"
+                message = (
+                    f"domain {name} is not an orphaned Blixard domain: to remove it, run virsh "
+                    f"undefine {name}"
+                )
                 raise BlixardError(Code.FAILED_PRECONDITION, message, field="domain")
             return domain
     raise BlixardError(Code.NOT_FOUND, f"there is no foreign domain {name}", field="domain")

@@ -181,12 +181,13 @@ class Migrating(Protocol):
 
 def unresponsive(why: str) -> BlixardError:
     """Return the error for a guest whose process hangs. `why` describes the symptom."""
-    message = f"{why}: get the process running again, or stop the VM with --force"
+    message = f"{why}: get the QEMU process running again, or stop the VM with --force"
     return BlixardError(Code.FAILED_PRECONDITION, message, field=UNRESPONSIVE)
 
 
 def runs_here(uuid: str) -> BlixardError:
     """Return the error for receiving a guest that is running here and so is not a leftover."""
     return BlixardError(
-        Code.FAILED_PRECONDITION, f"domain {uuid} runs on this host, and cannot be received"
+        Code.FAILED_PRECONDITION,
+        f"cannot receive a migration of domain {uuid}: the domain is already running on this host",
     )

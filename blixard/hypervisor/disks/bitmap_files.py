@@ -59,7 +59,7 @@ def bitmaps_in(path: Path) -> dict[str, bool]:
     except OSError as error:
         raise translate_os_error(error, f"reading {path}") from error
     except (ValueError, OverflowError, struct.error) as error:
-        message = f"{path} is damaged or not a disk of ours: {error}"
+        message = f"{path} is damaged or is not a Blixard disk: {error}"
         raise BlixardError(Code.FAILED_PRECONDITION, message) from error
     return found
 

@@ -68,7 +68,7 @@ def _header_damage(head: bytes, base_path: str) -> str:
     if header.is_marked_corrupt:
         return "was marked as corrupt by QEMU"
     if base_path and header.backing_path != base_path:
-        return f"names {header.backing_path!r} as its image instead of {base_path!r}"
+        return f"has the backing file {header.backing_path!r} instead of {base_path!r}"
     return ""
 
 

@@ -32,7 +32,10 @@ class Taken(msgspec.Struct, frozen=True, kw_only=True):
 def check_chain(chain: str) -> str:
     """Return `chain`. Raise INVALID_ARGUMENT unless it is a valid chain name."""
     if not _CHAIN.fullmatch(chain):
-        message = f"{chain!r} is no name of a chain: use 1 to 40 of a-z, 0-9 and -"
+        message = (
+            f"{chain!r} is not a valid checkpoint chain name: use 1 to 40 characters from a-z, "
+            "0-9 and -"
+        )
         raise BlixardError(Code.INVALID_ARGUMENT, message, field="chain")
     return chain
 
@@ -41,7 +44,8 @@ def check_part(offset: int, length: int, size_bytes: int, most: int = READ_BYTES
     """Raise INVALID_ARGUMENT for a range that is too long or lies outside the disk."""
     if offset < 0 or not 0 <= length <= most or offset + length > size_bytes:
         message = (
-            f"{length} bytes at {offset} are not in a disk of {size_bytes}, or more than {most}"
+            f"the range of {length} bytes at offset {offset} is outside the disk of {size_bytes} "
+            f"bytes, or exceeds the limit of {most} bytes"
         )
         raise BlixardError(Code.INVALID_ARGUMENT, message, field="length")
 

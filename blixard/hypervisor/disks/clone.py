@@ -71,8 +71,8 @@ def check_room(directory: Path, needed: int, spare: int) -> None:
     if free < needed + spare:
         raise BlixardError(
             Code.RESOURCE_EXHAUSTED,
-            f"the copies take {-(-needed // _MIB)} MiB more; {free // _MIB} MiB are free in "
-            f"{directory}, and {spare // _MIB} MiB have to stay so",
+            f"not enough free space to copy the disks: {-(-needed // _MIB)} MiB more are needed, "
+            f"{free // _MIB} MiB are free in {directory}, and {spare // _MIB} MiB must remain free",
         )
 
 

@@ -33,17 +33,16 @@ Inspect = Callable[[Overlay], bool]
 """Returns whether the overlay's file exists; raises FAILED_PRECONDITION if it does not match."""
 
 
-IS_ON = "is on: stop it first"
+IS_ON = "is running: stop it first"
 IS_SAVED = (
-    "was saved with its memory, which has what its disk still lacks: start it, shut it down, and "
-    "try again"
+    "has saved memory with data that is not yet on its disk: start it, shut it down, and try again"
 )
 
 
 def not_to_copy(source: str, problem: str) -> BlixardError:
     """Return the error for a domain whose disk cannot be copied because of `problem`."""
     return BlixardError(
-        Code.FAILED_PRECONDITION, f"domain {source}, whose disk was to be copied, {problem}"
+        Code.FAILED_PRECONDITION, f"cannot copy the disk because domain {source} {problem}"
     )
 
 
@@ -131,8 +130,8 @@ class DiskCopy:
             if free < self.total_bytes:
                 raise BlixardError(
                     Code.RESOURCE_EXHAUSTED,
-                    f"the copy of {self._source} takes {self.total_bytes} bytes; {free} are free "
-                    f"in {self._target.parent}",
+                    f"not enough free space to copy {self._source}: {self.total_bytes} bytes are "
+                    f"needed, and {free} are free in {self._target.parent}",
                 ) from None
             os.ftruncate(self._to, self._before.st_size)
         else:
@@ -196,5 +195,7 @@ class DiskCopy:
 
     def _changed(self) -> BlixardError:
         return BlixardError(
-            Code.CONFLICT, f"the disk {self._source} was written while it was copied: is its VM on?"
+            Code.CONFLICT,
+            f"the disk {self._source} was modified during the copy: check whether its VM is "
+            "running",
         )

@@ -118,8 +118,8 @@ async def _chain(
             return tuple(fds), image
         path, format_ = path.parent / header.backing_path, header.backing_format
         if format_ not in {"raw", "qcow2"}:
-            raise _unusable(path, f"has the format {format_ or 'unknown'}, which is not read")
-    raise _unusable(path, f"is based on more than {CHAIN_MAX} files")
+            raise _unusable(path, f"has an unsupported format ({format_ or 'unknown'})")
+    raise _unusable(path, f"has a backing chain of more than {CHAIN_MAX} files")
 
 
 @asynccontextmanager
@@ -173,5 +173,5 @@ def _failed(status: int, stderr: str) -> BlixardError:
     full = any(os.strerror(number) in message for number in (errno.ENOSPC, errno.EDQUOT))
     return BlixardError(
         Code.RESOURCE_EXHAUSTED if full else Code.FAILED_PRECONDITION,
-        f"{QEMU_IMG} ended with status {status}: {message or 'no message'}",
+        f"{QEMU_IMG} exited with status {status}: {message or 'no message'}",
     )

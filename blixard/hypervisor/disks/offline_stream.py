@@ -134,7 +134,7 @@ def _is_answered(way: socket.socket) -> bool:
 def _heed(way: socket.socket) -> bool:
     reply = msgspec.msgpack.decode(_get(way), type=_Answer)
     if reply.code:
-        raise BlixardError(Code(reply.code), f"the target says: {reply.message}")
+        raise BlixardError(Code(reply.code), f"the target node reported an error: {reply.message}")
     return True
 
 
@@ -157,7 +157,7 @@ def _link(file: Path, other: Path) -> None:
 def _write(way: socket.socket, path: Path, size_bytes: int) -> None:
     """Receive one file. Translate disk errors, so they do not look like a lost connection."""
     buffer = memoryview(bytearray(_BUFFER_BYTES))
-    with file_errors(f"making {path}"):
+    with file_errors(f"creating {path}"):
         path.unlink(missing_ok=True)
         fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, PRIVATE_MODE)
     try:
@@ -167,11 +167,14 @@ def _write(way: socket.socket, path: Path, size_bytes: int) -> None:
             if not left:
                 break
             if offset + left > size_bytes:
-                raise BlixardError(Code.INVALID_ARGUMENT, f"{path.name} is longer than was said")
+                raise BlixardError(
+                    Code.INVALID_ARGUMENT,
+                    f"{path.name} is larger than the size in the transfer manifest",
+                )
             while left:
                 count = way.recv_into(buffer, min(left, len(buffer)))
                 if not count:
-                    raise EOFError("in the middle of a file")
+                    raise EOFError("the connection closed in the middle of a file")
                 _pwrite(fd, buffer[:count], offset, path)
                 offset, left = offset + count, left - count
         os.fsync(fd)
@@ -196,7 +199,7 @@ def _send_run(way: socket.socket, fd: int, offset: int, length: int) -> None:
     while length:
         count = os.sendfile(way.fileno(), fd, offset, length)
         if not count:
-            raise EOFError("a file became shorter while it was sent")
+            raise EOFError("a file was truncated while it was being sent")
         offset, length = offset + count, length - count
 
 
@@ -207,7 +210,7 @@ def _put(way: socket.socket, message: bytes) -> None:
 def _get(way: socket.socket) -> bytes:
     (length,) = _LENGTH.unpack(_exactly(way, _LENGTH.size))
     if length > LETTER_BYTES_MAX:
-        raise EOFError(f"a letter of {length} bytes")
+        raise EOFError(f"a message of {length} bytes exceeds the size limit")
     return _exactly(way, length)
 
 
@@ -216,7 +219,7 @@ def _exactly(way: socket.socket, count: int) -> bytes:
     while len(data) < count:
         part = way.recv(min(count - len(data), _BUFFER_BYTES))
         if not part:
-            raise EOFError("the other end has hung up")
+            raise EOFError("the peer closed the connection")
         data += part
     return bytes(data)
 
@@ -227,6 +230,4 @@ def _allocated(path: Path) -> int:
 
 
 def _cut(error: Exception) -> BlixardError:
-    return BlixardError(
-        Code.UNAVAILABLE, f"the files did not get through: {error}", retry_after=1.0
-    )
+    return BlixardError(Code.UNAVAILABLE, f"the file transfer failed: {error}", retry_after=1.0)

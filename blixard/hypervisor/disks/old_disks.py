@@ -59,7 +59,7 @@ def _rename(source: Path, place: Path) -> None:
     """Rename without overwriting; rename(2) protects only non-empty directories."""
     if source.exists():
         if place.exists():
-            raise FileExistsError(0, "something is in the way:", str(place))
+            raise FileExistsError(0, "the destination already exists:", str(place))
         source.rename(place)
     for directory in {source.parent, place.parent}:
         if directory.exists():

@@ -84,7 +84,7 @@ def read_header(path: Path) -> Qcow2Header | None:
         return None
     except ValueError as error:
         raise BlixardError(
-            Code.FAILED_PRECONDITION, f"{path} is damaged or not a disk of ours: {error}"
+            Code.FAILED_PRECONDITION, f"{path} is damaged or is not a Blixard disk: {error}"
         ) from error
 
 
@@ -105,7 +105,8 @@ def check_base(overlay: Overlay) -> None:
     if size > overlay.size_bytes:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{overlay.size_bytes} bytes is smaller than its base image of {size} bytes",
+            f"the disk size of {overlay.size_bytes} bytes is smaller than the base image of "
+            f"{size} bytes",
             field="overlay.size_bytes",
         )
 
@@ -122,7 +123,7 @@ def check_existing(overlay: Overlay, header: Qcow2Header) -> None:
         if found != wanted:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"the disk {overlay.path} was made with {found!r}, not {wanted!r}",
+                f"the disk {overlay.path} was created with {found!r}, not {wanted!r}",
                 field=f"overlay.{field}",
             )
 

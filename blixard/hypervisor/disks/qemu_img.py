@@ -173,5 +173,5 @@ def failed(program: str, status: int, stderr: str) -> BlixardError:
     code = Code.RESOURCE_EXHAUSTED if full else Code.FAILED_PRECONDITION
     return BlixardError(
         Code.UNAVAILABLE if _LOCKED in message else code,
-        f"{program} ended with status {status}: {message or 'no message'}",
+        f"{program} exited with status {status}: {message or 'no message'}",
     )

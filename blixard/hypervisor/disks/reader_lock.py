@@ -28,7 +28,7 @@ class Turn:
     def check(self) -> None:
         """Raise CONFLICT if the session has been ended."""
         if self._why:
-            raise BlixardError(Code.CONFLICT, f"the reading of the disks was ended: {self._why}")
+            raise BlixardError(Code.CONFLICT, f"reading the disks was interrupted: {self._why}")
 
     async def end(self, why: str) -> None:
         """End the session and wait for its cleanup. Idempotent."""
@@ -64,7 +64,7 @@ class Turns:
         try:
             yield turn
         finally:
-            await turn.end("its reader has left")
+            await turn.end("the reader closed the checkpoint export")
             if self._current.get(uuid, (None,))[0] is turn:
                 del self._current[uuid]
 
@@ -115,4 +115,4 @@ class Turns:
         with suppress(TimeoutError):
             async with asyncio.timeout(self.grace_seconds):
                 await turn.over.wait()
-        await turn.end("another reader has waited for its turn")
+        await turn.end("another reader was waiting for the disks")

@@ -88,7 +88,7 @@ async def _begin(
     """Return the virtual size, and descriptors of the copy and of a new disk of that size."""
     header = await asyncio.to_thread(read_header, copy)
     if header is None:
-        raise BlixardError(Code.CONFLICT, f"{copy} went away while a disk was copied")
+        raise BlixardError(Code.CONFLICT, f"{copy} was removed while a disk was being copied")
     base = () if on is None else ("-u", "-F", on.base_format, "-b", on.base_path)
     await create_qcow2(partial_path(target), header.size_bytes, *base)
     old = await stack.enter_async_context(lent(copy, image_sandbox()))

@@ -26,7 +26,7 @@ async def create_volume(path: Path, size_bytes: int) -> None:
     Raises UNAVAILABLE when qemu-img did not finish in time.
     """
     partial = partial_path(path)
-    with file_errors(f"making the volume {path}"):
+    with file_errors(f"creating the volume {path}"):
         await asyncio.to_thread(make_directory, path.parent)
         if await asyncio.to_thread(os.path.lexists, path):
             return
@@ -51,7 +51,7 @@ def volume_size(path: Path) -> int | None:
     if header.backing_path:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{path} is not a volume of ours: it is built on {header.backing_path!r}",
+            f"{path} is not a Blixard volume: it has the backing file {header.backing_path!r}",
         )
     return header.size_bytes
 

@@ -100,7 +100,7 @@ class FakeAgents:
                 path, name, "is a directory: name a file, or copy it as a directory (-r)"
             )
         if not self._is_directory(uuid, posixpath.dirname(path)):
-            raise _problem(path, name, "lies in a directory that does not exist")
+            raise _problem(path, name, "is in a directory that does not exist")
         content = b"".join([data async for data in body])
         self._check(uuid)
         self._files.setdefault(uuid, {})[path] = _File(content, mode)
@@ -116,7 +116,7 @@ class FakeAgents:
                 path, name, "is a directory: name a file, or copy it as a directory (-r)"
             )
         if path in _SPECIAL:
-            raise _problem(path, name, "is no regular file")
+            raise _problem(path, name, "is not a regular file")
         file = self._files.get(uuid, {}).get(path)
         if file is None:
             raise _problem(path, name, "does not exist", Code.NOT_FOUND)
@@ -133,7 +133,7 @@ class FakeAgents:
         if path in _SPECIAL or (path in files and not self._is_directory(uuid, path)):
             raise no_directory(path, name)
         if not self._is_directory(uuid, posixpath.dirname(path)):
-            raise _problem(path, name, "lies in a directory that does not exist", field="directory")
+            raise _problem(path, name, "is in a directory that does not exist", field="directory")
         archive = b"".join([data async for data in body])
         self._check(uuid)
         try:
@@ -143,7 +143,10 @@ class FakeAgents:
         for at, file in new.items():
             exists = at in files or at in _DIRECTORIES
             if exists and self._is_directory(uuid, at) != (file.kind == tarfile.DIRTYPE):
-                text = f"is as it was: {at} is a directory on one side, and none on the other"
+                text = (
+                    f"was not changed: {at} is a directory on one side of the copy but not on the "
+                    "other"
+                )
                 raise _problem(path, name, text, field="directory")
         files.update({at: file for at, file in new.items() if not self._is_directory(uuid, at)})
         return _described(_File(archive, 0o600))

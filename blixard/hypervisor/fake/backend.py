@@ -112,7 +112,7 @@ class FakeBackend(
             check_bridges(domain.nics, self._networks, self.faults.has_bridge)
             balloon = self._has_balloon(domain.uuid)
             if record.booted.disks != domain.disks:
-                await self.turns.end(domain.uuid, "a volume is plugged in or out")
+                await self.turns.end(domain.uuid, "a volume is being attached or detached")
             before = resized(record.booted, domain, has_balloon=balloon)
             booted, held = changed_live(before, domain), holding_on(before, domain)
             keeps = len(held.disks) > len(booted.disks) and self.faults.keeps_disks(domain.uuid)
@@ -134,7 +134,7 @@ class FakeBackend(
         found = discardable(await self.foreign(left), name)
         record = self._record(found.uuid)
         if record.state in ON:
-            message = f"domain {name} is on: shut it down first"
+            message = f"domain {name} is running: shut it down first"
             raise BlixardError(Code.FAILED_PRECONDITION, message, field="domain")
         await self._undefine(found.uuid, record.domain.directory)
 
@@ -144,7 +144,7 @@ class FakeBackend(
         if record is not None:
             if record.domain.directory != directory:
                 raise _other_directory(record.domain, directory)
-            await self.turns.end(uuid, "the domain is removed")
+            await self.turns.end(uuid, "the domain is being removed")
             await asyncio.to_thread(self._snapshot_files.remove_all, uuid)
             await asyncio.to_thread(self._store.remove, uuid)
             del self._records[uuid]
@@ -157,6 +157,6 @@ class FakeBackend(
 def _other_directory(domain: Domain, directory: str) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"domain {domain.uuid} lives in {domain.directory!r}, not {directory!r}",
+        f"the directory of domain {domain.uuid} is {domain.directory!r}, not {directory!r}",
         field="directory",
     )

@@ -45,7 +45,7 @@ class FakeClones(FakeDomains):
         """Return the content of each cloned disk by target path, with the root disk last."""
         record = self._records.get(original.uuid)
         if record is None:
-            raise not_to_copy(original.uuid, "is not there")
+            raise not_to_copy(original.uuid, "does not exist")
         root = record.domain.overlay.path
         await asyncio.to_thread(cloning.check_files, Path(root), domain, original, is_placeholder)
         held: dict[str, bytes] = {}

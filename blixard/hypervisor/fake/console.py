@@ -58,7 +58,7 @@ class FakeConsole:
     async def write(self, data: bytes) -> None:
         if self.ended:
             raise BlixardError(
-                Code.FAILED_PRECONDITION, f"the console of domain {self._uuid} has ended"
+                Code.FAILED_PRECONDITION, f"the console of domain {self._uuid} is closed"
             )
         printed = self._shell.type(data)
         await self._log(printed)

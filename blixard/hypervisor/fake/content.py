@@ -138,7 +138,7 @@ def find_damage(path: Path | str, base_path: str = "") -> str:
     if not line.startswith((b"fake ", b"QFI")):  # an imported VM has real qcow2 files
         return "has a damaged header"
     if base_path and not line.endswith(f" on {base_path}\n".encode()):
-        return f"is not built on {base_path!r}"
+        return f"does not have the backing file {base_path!r}"
     return ""
 
 

@@ -33,7 +33,7 @@ def _left_over(record: Record) -> ForeignDomain:
         macs=tuple(nic.mac for nic in domain.nics),
         disk_path=domain.overlay.path,
         disk_paths=(domain.overlay.path,),
-        problem="it is on: shut it down first" if record.state in ON else "",
+        problem="it is running: shut it down first" if record.state in ON else "",
         left_over=True,
     )
 
@@ -61,7 +61,7 @@ class FakeDisks(FakeDomains):
         self._enter("grow_volume", uuid)
         file = Path(check_path("path", path))
         if uuid and await asyncio.to_thread(fake_volumes.usable_size, file) < size_bytes:
-            await self.turns.end(uuid, "a disk grows")
+            await self.turns.end(uuid, "a disk is being resized")
         await asyncio.to_thread(fake_volumes.grow_volume, file, size_bytes)
 
     async def remove_volume(self, path: str) -> None:
@@ -117,7 +117,7 @@ class FakeDisks(FakeDomains):
     async def _grow_disk(self, uuid: str, size_bytes: int) -> None:
         record = self._record(uuid)
         if record.disk_bytes < size_bytes:
-            await self.turns.end(uuid, "a disk grows")
+            await self.turns.end(uuid, "a disk is being resized")
             overlay = msgspec.structs.replace(record.domain.overlay, size_bytes=size_bytes)
             await asyncio.to_thread(write_placeholder, overlay)
             await self._save(msgspec.structs.replace(record, disk_bytes=size_bytes))
@@ -125,14 +125,14 @@ class FakeDisks(FakeDomains):
     async def _copy_disk(self, domain: Domain, source: str, proceed: Proceed) -> bool:
         record = self._records.get(source)
         if record is None or record.state in ON:
-            raise not_to_copy(source, "is not there" if record is None else IS_ON)
+            raise not_to_copy(source, "does not exist" if record is None else IS_ON)
         path = Path(record.domain.overlay.path)
         return await copy_root_disk(path, domain, inspect=is_placeholder, proceed=proceed)
 
     async def _export_disk(self, uuid: str, fd: int, proceed: Proceed) -> ImageFormat | None:
         record = self._records.get(uuid)
         if record is None or record.state in ON:
-            raise not_to_copy(uuid, "is not there" if record is None else IS_ON)
+            raise not_to_copy(uuid, "does not exist" if record is None else IS_ON)
         content = await asyncio.to_thread(Path(record.domain.overlay.path).read_bytes)
         if not await proceed(0, len(content)):
             return None

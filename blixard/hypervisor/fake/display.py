@@ -27,10 +27,10 @@ def _serve(name: str) -> Generator[tuple[bytes, int], bytes, bytes]:
     """Run the protocol. Yield each reply and the next byte count to read; return the last reply."""
     version = yield VERSION, len(VERSION)
     if version != VERSION:
-        return b"\0" + _reason(f"this display speaks {VERSION.decode().strip()} alone")
+        return b"\0" + _reason(f"this display supports only {VERSION.decode().strip()}")
     chosen = yield b"\x01" + _SECURITY_NONE, 1
     if chosen != _SECURITY_NONE:
-        return struct.pack(">I", 1) + _reason("this display knows no such security type")
+        return struct.pack(">I", 1) + _reason("this display does not support the security type")
     yield _OK, 1
     size = struct.pack(">HH", WIDTH, HEIGHT)
     answer = size + _PIXEL_FORMAT + struct.pack(">I", len(name)) + name.encode("ascii")
@@ -96,9 +96,7 @@ class FakeDisplay:
 
     async def write(self, data: bytes) -> None:
         if self.ended:
-            raise BlixardError(
-                Code.FAILED_PRECONDITION, "the conversation with the display has ended"
-            )
+            raise BlixardError(Code.FAILED_PRECONDITION, "the connection to the display is closed")
         self._output.feed_data(self._server.feed(data))
         if self._server.ended:
             self.end()

@@ -131,7 +131,7 @@ class FakeDomains:
             if other.domain.name == domain.name and other.domain.uuid != domain.uuid:
                 raise BlixardError(
                     Code.ALREADY_EXISTS,
-                    f"{domain.name!r} is the name of domain {other.domain.uuid}",
+                    f"the name {domain.name!r} is already used by domain {other.domain.uuid}",
                     field="name",
                 )
 

@@ -23,12 +23,14 @@ class FakeGuests(FakeDomains):
         self._enter("console", check_uuid(uuid))
         record = self._record(uuid)
         if record.state not in ON:
-            raise BlixardError(Code.FAILED_PRECONDITION, f"domain {uuid} is off: it has no console")
+            raise BlixardError(
+                Code.FAILED_PRECONDITION, f"domain {uuid} is not running, so it has no console"
+            )
         existing = self._consoles.get(uuid)
         if existing is not None and not existing.ended:
             if not force:
                 raise BlixardError(
-                    Code.FAILED_PRECONDITION, f"the console of domain {uuid} is open already"
+                    Code.FAILED_PRECONDITION, f"the console of domain {uuid} is already open"
                 )
             existing.end()
         domain = record.booted or record.domain
@@ -43,7 +45,9 @@ class FakeGuests(FakeDomains):
         self._enter("display", check_uuid(uuid))
         record = self._record(uuid)
         if record.state not in ON:
-            raise BlixardError(Code.FAILED_PRECONDITION, f"domain {uuid} is off: it has no display")
+            raise BlixardError(
+                Code.FAILED_PRECONDITION, f"domain {uuid} is not running, so it has no display"
+            )
         if (record.booted or record.domain).graphics is Graphics.NONE:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,

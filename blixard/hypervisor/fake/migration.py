@@ -26,7 +26,7 @@ from blixard.hypervisor.host.domain_dir import prepared_storage, remove_storage
 from blixard.hypervisor.host.keyed_queue import uninterrupted
 from blixard.model.errors import BlixardError, Code
 
-ON_ITS_WAY = "on its way to another host"
+ON_ITS_WAY = "migrating to another host"
 ARRIVED = "arrived from another host"
 RATE = 100 * 1024 * 1024
 """The migration speed to report, in bytes per second."""
@@ -73,7 +73,7 @@ class FakeMigration(FakeDomains):
         self._paces[uuid] = pace
         target = _receiving.get(sockets.control)
         if target is None or uuid not in target._expected:
-            raise BlixardError(Code.UNAVAILABLE, "nobody receives the guest")
+            raise BlixardError(Code.UNAVAILABLE, "no target is ready to receive the migration")
         send = self._send if berth.live else self._send_off
         sending = self._serial.run(uuid, send(uuid, target, told))
         task = asyncio.get_running_loop().create_task(sending)
@@ -129,10 +129,10 @@ class FakeMigration(FakeDomains):
         record = self._record(uuid)
         if record.state not in ON:
             del self._paces[uuid]
-            raise BlixardError(Code.FAILED_PRECONDITION, f"{record.domain.name} is off")
+            raise BlixardError(Code.FAILED_PRECONDITION, f"{record.domain.name} is not running")
         expected = target._expected[uuid]
         try:
-            await self.turns.end(uuid, "the guest moves to another host")
+            await self.turns.end(uuid, "the guest is migrating to another host")
             for stage in (Stage.STARTING, Stage.DISKS, Stage.MEMORY):
                 told(Sent(stage=stage, bytes_total=record.disk_bytes, bytes_per_second=RATE))
                 await asyncio.sleep(self._stage_seconds)
@@ -185,7 +185,7 @@ class FakeMigration(FakeDomains):
         """Create the migrated guest on the target, paused, with the source's state and disks."""
         self._inject("take_over", domain.uuid)
         if self._expected.get(domain.uuid) is not domain:
-            raise BlixardError(Code.UNAVAILABLE, "the guest is not received any more")
+            raise BlixardError(Code.UNAVAILABLE, "the target is no longer receiving the migration")
         del self._expected[domain.uuid]
         booted = record.booted or record.domain
         running = replace(domain, vcpus=booted.vcpus, memory_mib=booted.memory_mib)
@@ -207,8 +207,8 @@ class FakeMigration(FakeDomains):
         try:
             record = self._record(uuid)
             if record.state in ON:
-                raise BlixardError(Code.FAILED_PRECONDITION, f"{record.domain.name} is on")
-            await self.turns.end(uuid, "the domain moves to another host")
+                raise BlixardError(Code.FAILED_PRECONDITION, f"{record.domain.name} is running")
+            await self.turns.end(uuid, "the domain is migrating to another host")
             total = record.disk_bytes
             told(Sent(stage=Stage.DISKS, bytes_done=0, bytes_total=total))
             await asyncio.sleep(0)

@@ -20,8 +20,8 @@ def check_bridges(
         if bridge is not None and not has_bridge(bridge):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"network {nic.network!r} is the bridge {bridge!r}, which does not exist on this "
-                "host",
+                f"network {nic.network!r} uses the bridge {bridge!r}, which does not exist on "
+                "this host",
                 field=f"nics.{place}.network",
             )
 

@@ -32,7 +32,7 @@ def is_placeholder(overlay: Overlay) -> bool:
         if found != wanted:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"the disk {path} was made with {found!r}, not {wanted!r}",
+                f"the disk {path} was created with {found!r}, not {wanted!r}",
                 field=f"overlay.{field}",
             )
     return True

@@ -54,7 +54,7 @@ class FakePower(FakeDomains):
         if record.state is DomainState.PAUSED:
             await self._resume(uuid)
         elif record.state not in ON:
-            await self.turns.end(uuid, "the guest is started")
+            await self.turns.end(uuid, "the guest is starting")
             check_bridges(record.domain.nics, self._networks, self.faults.has_bridge)
             await asyncio.to_thread(fake_volumes.check_volumes, record.domain)
             await asyncio.to_thread(self._store.log_boot, record.domain)
@@ -119,7 +119,7 @@ class FakePower(FakeDomains):
     async def _switch_off(self, uuid: str, state: DomainState, reason: str) -> None:
         record = self._record(uuid)
         if record.state in ON:
-            await self.turns.end(uuid, "the guest went off")
+            await self.turns.end(uuid, "the guest stopped")
             if state is DomainState.FAILED:
                 record = msgspec.structs.replace(record, checkpoints={})
             await self._save(msgspec.structs.replace(record, state=state, reason=reason))

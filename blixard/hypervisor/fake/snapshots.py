@@ -57,7 +57,7 @@ class FakeSnapshots(FakeDomains):
         record = self._record(uuid)
         if name in await asyncio.to_thread(self._snapshot_files.load, uuid):
             return
-        await self.turns.end(uuid, "a snapshot is taken")
+        await self.turns.end(uuid, "a snapshot is being taken")
         overlay = await asyncio.to_thread(Path(record.domain.overlay.path).read_bytes)
         kept = Kept(
             name=name,
@@ -84,7 +84,7 @@ class FakeSnapshots(FakeDomains):
             raise BlixardError(
                 Code.NOT_FOUND, f"domain {uuid} has no snapshot {name!r}", field="snapshot"
             )
-        await self.turns.end(uuid, "the domain goes back to a snapshot")
+        await self.turns.end(uuid, "the domain is being reverted to a snapshot")
         await self._save(replace(now, checkpoints={}))
         self._end_console(uuid)
         await asyncio.to_thread(write_private, Path(now.domain.overlay.path), kept.overlay)

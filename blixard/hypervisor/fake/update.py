@@ -33,5 +33,5 @@ def not_let_go(wanted: Domain, running: Domain) -> BlixardError:
     names = {disk.path: f"volume {disk.name}" for disk in running.disks}
     kept = [name for path, name in names.items() if path not in {d.path for d in wanted.disks}]
     return BlixardError(
-        Code.UNAVAILABLE, f"the guest of {wanted.name} has not let go of {', '.join(kept)} yet"
+        Code.UNAVAILABLE, f"the guest of {wanted.name} has not released {', '.join(kept)} yet"
     )

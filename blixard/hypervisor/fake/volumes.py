@@ -22,7 +22,7 @@ _TEXT = re.compile(r"fake volume of ([0-9]{1,19}) bytes\n")
 
 def create_volume(path: Path, size_bytes: int) -> None:
     """Create the volume's file unless it exists."""
-    with file_errors(f"making the volume {path}"):
+    with file_errors(f"creating the volume {path}"):
         make_directory(path.parent)
         if not path.exists():
             _write(path, size_bytes)
@@ -41,7 +41,9 @@ def volume_size(path: Path) -> int | None:
         return volume_files.volume_size(path)
     found = _TEXT.match(head.decode(errors="replace"))
     if found is None:
-        raise BlixardError(Code.FAILED_PRECONDITION, f"{path} is damaged or not a volume of ours")
+        raise BlixardError(
+            Code.FAILED_PRECONDITION, f"{path} is damaged or is not a Blixard volume"
+        )
     return int(found[1])
 
 

@@ -32,7 +32,7 @@ _UNPRINTABLE = re.compile("[\x00-\x1f\x7f\ud800-\udfff\ufffe\uffff]")
 def check_uuid(uuid: str) -> str:
     """Return `uuid`. Raise INVALID_ARGUMENT unless it is in canonical lower-case form."""
     if not _UUID.fullmatch(uuid):
-        raise invalid("uuid", f"{uuid!r} is not a lower-case UUID such as 8-4-4-4-12 hex digits")
+        raise invalid("uuid", f"{uuid!r} is not a lower-case UUID (8-4-4-4-12 hex digits)")
     return uuid
 
 
@@ -65,7 +65,10 @@ def check_directory(directory: str) -> PurePosixPath:
     """Return the directory's path. Raise INVALID_ARGUMENT unless it is safe to remove."""
     path = check_path("directory", directory)
     if len(path.parts) < MIN_DIRECTORY_PARTS:
-        raise invalid("directory", f"{directory!r} is too near the root to belong to one domain")
+        raise invalid(
+            "directory",
+            f"{directory!r} is too close to the root directory to be a domain's directory",
+        )
     return path
 
 
@@ -98,7 +101,7 @@ def check_domain(domain: Domain, networks: Collection[str] = BUILT_IN_NETWORKS) 
     for index, nic in enumerate(domain.nics):
         _check_nic(index, nic, networks)
     if len({nic.mac for nic in domain.nics}) < len(domain.nics):
-        raise invalid("nics", "each card must have a MAC address of its own")
+        raise invalid("nics", "each NIC must have a unique MAC address")
     _check_disks(domain, directory)
 
 
@@ -108,7 +111,9 @@ def _check_seed(seed: Seed, directory: PurePosixPath) -> None:
         try:
             getattr(seed, field).encode()
         except UnicodeEncodeError as error:  # the text may be secret, so quote none of it
-            raise invalid(f"seed.{field}", f"cannot be UTF-8 at character {error.start}") from None
+            raise invalid(
+                f"seed.{field}", f"cannot be encoded as UTF-8 at character {error.start}"
+            ) from None
 
 
 def _check_overlay(overlay: Overlay, directory: PurePosixPath) -> None:
@@ -116,7 +121,7 @@ def _check_overlay(overlay: Overlay, directory: PurePosixPath) -> None:
     base = check_path("overlay.base_path", overlay.base_path)
     if base.is_relative_to(directory):
         raise invalid(
-            "overlay.base_path", f"{overlay.base_path!r} lies in the domain's own directory"
+            "overlay.base_path", f"{overlay.base_path!r} must be outside the domain's directory"
         )
     if overlay.base_format not in BASE_FORMATS:
         raise invalid("overlay.base_format", f"{overlay.base_format!r} must be raw or qcow2")
@@ -130,7 +135,9 @@ def _check_distinct(domain: Domain) -> None:
     if domain.firmware is Firmware.UEFI:
         paths.append(nvram_path(domain))
     if len(set(paths)) < len(paths):
-        raise invalid("overlay.path", "overlay, seed, NVRAM and console log must be different")
+        raise invalid(
+            "overlay.path", "the overlay, seed, NVRAM and console log must have different paths"
+        )
 
 
 def _check_nic(index: int, nic: Nic, networks: Collection[str]) -> None:
@@ -150,14 +157,14 @@ def _check_nic(index: int, nic: Nic, networks: Collection[str]) -> None:
 
 def _check_disks(domain: Domain, directory: PurePosixPath) -> None:
     if len(domain.disks) > DISKS_MAX:
-        raise invalid("disks", f"{len(domain.disks)} are too many: at most {DISKS_MAX}")
+        raise invalid("disks", f"too many disks ({len(domain.disks)}): the maximum is {DISKS_MAX}")
     for index, disk in enumerate(domain.disks):
         if not _NAME.fullmatch(disk.name):
-            raise invalid(f"disks.{index}.name", f"{disk.name!r} is not a volume's name")
+            raise invalid(f"disks.{index}.name", f"{disk.name!r} is not a valid volume name")
         _check_outside(f"disks.{index}.path", disk.path, directory)
     for field in ("name", "path"):
         if len({getattr(disk, field) for disk in domain.disks}) < len(domain.disks):
-            raise invalid("disks", f"each must have its own {field}")
+            raise invalid("disks", f"each disk must have a unique {field}")
     if domain.cdrom is not None:
         _check_outside("cdrom.path", domain.cdrom.path, directory)
     if domain.drivers is not None:
@@ -166,12 +173,12 @@ def _check_disks(domain: Domain, directory: PurePosixPath) -> None:
 
 def _check_outside(field: str, path: str, directory: PurePosixPath) -> None:
     if check_path(field, path).is_relative_to(directory):
-        raise invalid(field, f"{path!r} lies in the domain's own directory")
+        raise invalid(field, f"{path!r} must be outside the domain's directory")
 
 
 def _check_inside(field: str, path: str, directory: PurePosixPath) -> None:
     if check_path(field, path).parent != directory:
-        raise invalid(field, f"{path!r} must lie directly in {str(directory)!r}")
+        raise invalid(field, f"{path!r} must be directly inside {str(directory)!r}")
 
 
 def check_path(field: str, path: str) -> PurePosixPath:
@@ -187,7 +194,7 @@ def _path_problem(path: str) -> str | None:
     if not path.startswith("/"):
         return "must be an absolute path"
     if _UNPRINTABLE.search(path):
-        return "holds a control character"
+        return "contains a control character"
     if str(pure) != path or ".." in pure.parts or path.startswith("//"):
         return "must be written without '..', '.', doubled or trailing slashes"
     return None

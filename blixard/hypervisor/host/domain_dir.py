@@ -60,7 +60,7 @@ async def _prepare(domain: Domain, make_overlay: OverlayMaker, undo: AsyncExitSt
     if await make_overlay(domain.overlay):
         undo.push_async_callback(_unlink, domain.overlay.path)
         if domain.overlay.must_exist:  # an earlier check could race with the disk's removal
-            raise BlixardError(Code.CONFLICT, f"the disk {domain.overlay.path} has just gone")
+            raise BlixardError(Code.CONFLICT, f"the disk {domain.overlay.path} no longer exists")
     if domain.seed is not None and await asyncio.to_thread(_write_seed, domain.seed):
         undo.push_async_callback(_unlink, domain.seed.path)
 

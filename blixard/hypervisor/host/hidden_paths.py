@@ -15,10 +15,11 @@ def why_missing(path: Path) -> str:
         mounts = ""
     if setting := hidden_by(str(path), mounts):
         return (
-            f"is hidden from blixardd by {setting} in its systemd unit: move it, as to /srv, or "
-            "give the output of virsh dumpxml to blixard vm import, which reads the disks as you"
+            f"is hidden from blixardd by {setting} in its systemd unit: move the file, for "
+            "example to /srv, or pass the output of virsh dumpxml to blixard vm import, which "
+            "reads the disks with your permissions"
         )
-    return "is not there"
+    return "does not exist"
 
 
 def hidden_by(path: str, mountinfo: str) -> str:

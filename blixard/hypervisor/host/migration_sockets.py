@@ -45,7 +45,7 @@ def make_directory(sockets: Sockets, *, uid: int, gid: int) -> None:
     """Create an empty directory on the target in which QEMU, running as `uid`, can listen."""
     remove(sockets)
     directory = _directory(sockets)
-    with file_errors(f"making {directory}"):
+    with file_errors(f"creating {directory}"):
         directory.mkdir(mode=_MODE)
         os.chown(directory, uid, gid)
 
@@ -66,5 +66,7 @@ def _directory(sockets: Sockets) -> Path:
     if {Path(path).parent for path in others} != {directory} or not directory.name.startswith(
         PREFIX
     ):
-        raise BlixardError(Code.INVALID_ARGUMENT, f"{directory} is no directory for a migration")
+        raise BlixardError(
+            Code.INVALID_ARGUMENT, f"{directory} is not a migration socket directory"
+        )
     return directory

@@ -120,5 +120,5 @@ def _writing(path: Path) -> Iterator[None]:
     except OSError as error:
         reason = error.strerror or os.strerror(error.errno or 0)
         raise BlixardError(
-            Code.UNAVAILABLE, f"cannot write the permits of VMs in {path}: {reason}"
+            Code.UNAVAILABLE, f"cannot write the VM run permits in {path}: {reason}"
         ) from error

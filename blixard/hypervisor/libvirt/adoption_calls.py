@@ -37,7 +37,7 @@ class AdoptionCalls:
 
     async def describe(self, name: str, left: Left = nothing_left) -> tuple[ForeignDomain, Machine]:
         query = partial(foreign.describe, name=name, owner=self.client.owner, left=left)
-        return await self.client.guests.call(f"look at domain {name}", query)
+        return await self.client.guests.call(f"inspect domain {name}", query)
 
     async def tpm_of(self, uuid: str) -> bytes:
         file = tpm_state.file_of(check_uuid(uuid), self.client.tpm_states)
@@ -48,7 +48,10 @@ class AdoptionCalls:
     ) -> ImageFormat | None:
         _, machine = await self.describe(name, left)
         if disk >= len(machine.disks):
-            raise BlixardError(Code.CONFLICT, f"domain {name} has lost a disk while it was read")
+            raise BlixardError(
+                Code.CONFLICT,
+                f"a disk was removed from domain {name} while the domain was being read",
+            )
         part = machine.disks[disk]
         path = Path(part.file)
         before = await asyncio.to_thread(path.stat)

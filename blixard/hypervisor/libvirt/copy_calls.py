@@ -67,4 +67,4 @@ class CopyCalls:
 
     async def _root_disk(self, uuid: str) -> Path:
         find = partial(names.disk_to_copy, uuid=uuid, owner=self.client.owner)
-        return Path(await self.client.connection.call(f"look at the disk of domain {uuid}", find))
+        return Path(await self.client.connection.call(f"inspect the disk of domain {uuid}", find))

@@ -115,8 +115,8 @@ def definition_xml(domain: Any, *, live: bool = False) -> str:
     if is_held_up(domain):
         raise BlixardError(
             Code.UNAVAILABLE,
-            f"the definition of domain {domain.name()} cannot be read while its QEMU does not "
-            "answer",
+            f"cannot read the definition of domain {domain.name()} while its QEMU process is "
+            "unresponsive",
             retry_after=RETRY_AFTER_SECONDS,
         )
     xml: str = domain.XMLDesc(0 if live else _INACTIVE)

@@ -60,7 +60,7 @@ class DiskCalls:
         )
         if not await self.client.guests.call(operation, short):
             return
-        await self.readings.before_change(uuid, "a disk grows")
+        await self.readings.before_change(uuid, "a disk is being resized")
         await saved_memory.erase(self.client.guests, uuid, self.client.owner)
         if path := await self.client.guests.call(operation, grow):
             await grow_overlay(Path(path), size_bytes)
@@ -70,7 +70,7 @@ class DiskCalls:
             return
         if uuid:
             try:
-                await self.readings.before_change(uuid, "a disk grows")
+                await self.readings.before_change(uuid, "a disk is being resized")
                 await saved_memory.erase(self.client.guests, uuid, self.client.owner, str(path))
             except BlixardError as error:
                 if error.code is not Code.NOT_FOUND:

@@ -56,7 +56,8 @@ class DomainCalls:
         :param known: the domain's definition on the source of an offline migration.
         """
         name = await self.client.guests.call(
-            "check names", partial(lookup.check_identity, domain=domain, owner=self.client.owner)
+            "check for domain name conflicts",
+            partial(lookup.check_identity, domain=domain, owner=self.client.owner),
         )
         domain = replace(domain, name=name)
         await self.readings.before_plugs(domain, on=False)
@@ -104,7 +105,7 @@ class DomainCalls:
 
     async def _undefine(self, uuid: str, directory: str) -> None:
         await self.listeners.close(uuid)
-        await self.readings.free_files(uuid, "the domain is removed")
+        await self.readings.free_files(uuid, "the domain is being removed")
         await self.client.ends.call(
             f"undefine domain {uuid}",
             partial(
@@ -116,7 +117,7 @@ class DomainCalls:
                 macs=self.monitor.macs(uuid),
             ),
         )
-        await self.jobs.turns.end(uuid, "the domain is removed")
+        await self.jobs.turns.end(uuid, "the domain is being removed")
         await remove_storage(directory)
         await asyncio.to_thread(tpm_state.remove, uuid, self.client.tpm_states)
         self.monitor.remove(uuid)

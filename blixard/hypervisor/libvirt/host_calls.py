@@ -51,7 +51,9 @@ class HostCalls:
         keep = partial(
             keep_names, name=self.networks.nat_name, owner=self.client.owner, names=names
         )
-        await self.client.connection.call("name the guests on nat", keep)
+        await self.client.connection.call(
+            "update the DNS names of the guests on the nat network", keep
+        )
 
 
 def _version(number: int) -> str:

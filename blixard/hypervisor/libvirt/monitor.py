@@ -159,7 +159,7 @@ class DomainMonitor:
         try:
             return await self.observe(uuid)
         except BlixardError as error:
-            _log.warning("domain %s is left out of a look at all: %s", uuid, error)
+            _log.warning("skipping domain %s, which could not be observed: %s", uuid, error)
             return None
 
     async def _concerns_us(self, uuid: str) -> bool:
@@ -181,7 +181,7 @@ class DomainMonitor:
 
     async def _agent_connected(self, uuid: str) -> bool:
         return await self._client.connection.call(
-            f"look for the guest agent of domain {uuid}",
+            f"check the guest agent connection of domain {uuid}",
             partial(observing.agent_connected, uuid=uuid, owner=self._client.owner),
         )
 
@@ -199,4 +199,4 @@ class DomainMonitor:
 
     async def _leases(self) -> Leases:
         read = partial(leases, name=self._networks.nat_name)
-        return await self._client.connection.call("list the leases", read)
+        return await self._client.connection.call("list the DHCP leases", read)

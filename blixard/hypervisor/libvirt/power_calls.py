@@ -37,7 +37,7 @@ class PowerCalls:
         )
 
         async def in_its_turn() -> None:
-            await self.readings.free_files(uuid, "the guest is started")
+            await self.readings.free_files(uuid, "the guest is starting")
             await self.client.guests.call(f"start domain {uuid}", boot)
 
         await self.client.serial.run(uuid, in_its_turn())
@@ -52,7 +52,7 @@ class PowerCalls:
             # Treat a hung QEMU as a guest that ignores the button, so that callers do not wait.
             if error.code is not Code.UNAVAILABLE or not await self._is_held_up(uuid):
                 raise
-            _log.info("the QEMU of domain %s does not answer its power button", uuid)
+            _log.info("the QEMU process of domain %s did not respond to the power button", uuid)
 
     async def destroy(self, uuid: str) -> None:
         await self.client.call_serialized(
@@ -77,4 +77,4 @@ class PowerCalls:
 
     async def _is_held_up(self, uuid: str) -> bool:
         query = partial(lookup.is_held_up, uuid=uuid, owner=self.client.owner)
-        return await self.client.connection.call(f"look at domain {uuid}", query)
+        return await self.client.connection.call(f"inspect domain {uuid}", query)

@@ -112,7 +112,9 @@ class Forwarding:
                 group.create_task(_pass_on(reader, guest))
                 group.create_task(_pass_on(guest_reader, writer))
         except* OSError as errors:
-            _log.debug("a connection by %s ends: %r", route.forward.listener, errors.exceptions)
+            _log.debug(
+                "forwarded connection on %s ended: %r", route.forward.listener, errors.exceptions
+            )
         finally:
             if guest is not None:
                 guest.transport.abort()
@@ -157,11 +159,11 @@ def _check_open(writer: asyncio.StreamWriter) -> None:
 
 def _why(error: OSError) -> str:
     reasons = {
-        errno.EADDRINUSE: "another program on the host has it",
+        errno.EADDRINUSE: "another program on the host is using the port",
         errno.EADDRNOTAVAIL: "the host does not have that address",
     }
     return reasons.get(error.errno or 0) or os.strerror(error.errno or 0)
 
 
 def _defect(error: BaseException) -> None:
-    _log.error("a forwarded connection failed on a defect", exc_info=error)
+    _log.error("unexpected error in a forwarded connection", exc_info=error)

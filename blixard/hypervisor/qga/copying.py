@@ -126,7 +126,7 @@ async def _let_go(link: Link, handle: int) -> None:
         async with asyncio.timeout(CLEAN_SECONDS):
             await close_file(link, handle)
     except (BlixardError, TimeoutError) as error:
-        _log.warning("a file stays open in VM %s: %s", link.name, error)
+        _log.warning("failed to close a file in VM %s: %s", link.name, error)
 
 
 async def remove(link: Link, temporary: str) -> None:
@@ -135,13 +135,13 @@ async def remove(link: Link, temporary: str) -> None:
         async with asyncio.timeout(CLEAN_SECONDS):
             await shell.run(link, CLEAN, "", temporary)
     except (BlixardError, TimeoutError) as error:
-        _log.warning("%s stays in VM %s: %s", temporary, link.name, error)
+        _log.warning("failed to remove %s in VM %s: %s", temporary, link.name, error)
 
 
 def _changed(link: Link, path: str) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"{path} in VM {link.name} changed while it was copied: copy it again",
+        f"{path} in VM {link.name} changed during the copy: copy it again",
         field="path",
     )
 
@@ -151,12 +151,12 @@ _WORDS = {
         Code.FAILED_PRECONDITION,
         "is a directory: name a file, or copy it as a directory (-r)",
     ),
-    "parent": (Code.FAILED_PRECONDITION, "lies in a directory that does not exist"),
+    "parent": (Code.FAILED_PRECONDITION, "is in a directory that does not exist"),
     "missing": (Code.NOT_FOUND, "does not exist"),
-    "special": (Code.FAILED_PRECONDITION, "is no regular file"),
+    "special": (Code.FAILED_PRECONDITION, "is not a regular file"),
     "mismatch": (
         Code.FAILED_PRECONDITION,
-        "did not arrive as it was sent: nothing was changed, copy it again",
+        "failed checksum verification after the transfer: nothing was changed, copy it again",
     ),
 }
 

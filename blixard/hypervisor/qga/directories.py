@@ -54,9 +54,9 @@ async def read(link: Link, path: str, token: str) -> AsyncGenerator[GuestFile | 
 
 _WORDS = {
     "missing": (Code.NOT_FOUND, "does not exist"),
-    "parent": (Code.FAILED_PRECONDITION, "lies in a directory that does not exist"),
-    "whole": (Code.FAILED_PRECONDITION, "is all of the guest: name a directory in it"),
-    "tar": (Code.FAILED_PRECONDITION, "cannot be copied: the guest has no program tar"),
+    "parent": (Code.FAILED_PRECONDITION, "is in a directory that does not exist"),
+    "whole": (Code.FAILED_PRECONDITION, "is the guest's root directory: specify a subdirectory"),
+    "tar": (Code.FAILED_PRECONDITION, "cannot be copied: tar is not installed in the guest"),
 }
 
 
@@ -71,5 +71,8 @@ def _check(link: Link, path: str, said: shell.Said) -> None:
     )
     if said.word == "clash":
         clashing_path = told(said.output.removeprefix("clash"))
-        problem = f"is as it was: {clashing_path} is a directory on one side, and none on the other"
+        problem = (
+            f"was not changed: {clashing_path} is a directory on one side of the copy but not on "
+            "the other"
+        )
     raise BlixardError(code, f"{path} in VM {link.name} {problem}", field="directory")

@@ -59,11 +59,11 @@ class Refused(BlixardError):
         self.reason = told(reason)
         hint = ""
         if _FROZEN in reason:
-            hint = "; whoever has frozen the guest's file systems has not thawed them"
+            hint = "; the guest's file systems were frozen and have not been thawed"
         elif "has not been found" in reason or "disabled" in reason:
             hint = (
-                "; the guest's configuration of qemu-ga may not allow it: see block-rpcs and "
-                "allow-rpcs in its /etc/qemu/qemu-ga.conf or /etc/sysconfig/qemu-ga"
+                "; the guest's qemu-ga configuration may not allow the command: see block-rpcs "
+                "and allow-rpcs in the guest's /etc/qemu/qemu-ga.conf or /etc/sysconfig/qemu-ga"
             )
         super().__init__(
             Code.FAILED_PRECONDITION,
@@ -89,7 +89,8 @@ def not_connected(name: str) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"no guest agent is connected in VM {name}: install the package qemu-guest-agent in the "
-        "guest and start its service; a guest that still boots connects a little later",
+        "guest and start its service; if the guest is still booting, wait for the agent to "
+        "connect",
         field="agent",
     )
 
@@ -98,7 +99,8 @@ def not_running(name: str) -> BlixardError:
     """Return the error for a guest that is off or paused."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"VM {name} is off or paused: its guest agent answers while it runs",
+        f"VM {name} is stopped or paused: the guest agent is available only while the VM is "
+        "running",
         field="name",
     )
 
@@ -107,8 +109,8 @@ def silent(name: str, command: str) -> BlixardError:
     """Return the error for an agent timeout, after which the command's outcome is unknown."""
     return BlixardError(
         Code.UNAVAILABLE,
-        f"the guest agent of {name} did not answer {command}: it, or the guest, hangs or went "
-        "away; what it was asked to do may have been done",
+        f"the guest agent of {name} did not respond to {command}: the agent or the guest is "
+        "unresponsive or has stopped; the command may have been executed",
         field="agent",
     )
 
@@ -117,7 +119,7 @@ def nonsense(name: str, command: str) -> BlixardError:
     """Return the error for a malformed reply."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"the guest agent of {name} gave an answer to {command} that is none",
+        f"the guest agent of {name} returned a malformed reply to {command}",
         field="agent",
     )
 

@@ -64,7 +64,7 @@ class _Running:
         if made.status:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"VM {self._link.name} has no room in /tmp for the output of a command: "
+                f"cannot create the command's output files in /tmp in VM {self._link.name}: "
                 f"{shell.why(made)}",
                 field="command",
             )
@@ -156,7 +156,9 @@ class _Running:
                 if running:
                     await shell.poll(self._link, self._pid)  # lets the agent forget the process
         except (BlixardError, TimeoutError) as error:
-            _log.warning("%s stays in VM %s: %s", self._directory, self._link.name, error)
+            _log.warning(
+                "failed to remove %s in VM %s: %s", self._directory, self._link.name, error
+            )
 
 
 class _Stream:

@@ -83,7 +83,7 @@ async def run(link: Link, script: str, *arguments: str, seconds: float = SCRIPT_
         if loop.time() > until:
             raise silent(link.name, "guest-exec")
         await asyncio.sleep(delay)
-    raise AssertionError("delays() has no end")
+    raise AssertionError("the sequence of poll delays never ends")
 
 
 def delays() -> Iterator[float]:
@@ -95,4 +95,4 @@ def delays() -> Iterator[float]:
 
 def why(answer: Said) -> str:
     """Return a script's sanitized error output, or its exit status, for a message."""
-    return told(answer.errors) or f"status {answer.status}"
+    return told(answer.errors) or f"exit status {answer.status}"

@@ -37,7 +37,8 @@ def storage_errors(root: Path, doing: str, *, needed_bytes: int | None = None) -
         if error.errno == errno.EFBIG:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
-                f"the file system of {root} holds no file so large ({needed_bytes} bytes)",
+                f"the file system of {root} does not support a file this large ({needed_bytes} "
+                "bytes)",
             ) from error
         raise BlixardError(Code.INTERNAL, f"cannot {doing} in {root}: {error}") from error
 

@@ -46,7 +46,7 @@ def open_locked(layout: Layout, manifest: Manifest) -> int:
         except BlockingIOError:
             os.close(fd)
             raise BlixardError(
-                Code.CONFLICT, f"image {manifest.sha256} is arriving already"
+                Code.CONFLICT, f"image {manifest.sha256} is already being received"
             ) from None
         except BaseException:
             os.close(fd)

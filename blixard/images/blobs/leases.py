@@ -58,7 +58,7 @@ class Holds:
         """
         while (claimed := self._claims.get(path)) is not None:
             await claimed.wait()  # waiting in flock instead would block a thread
-        with storage_errors(self._root, f"hold image {path.name}"):
+        with storage_errors(self._root, f"lock image {path.name}"):
             fd = await in_thread(lambda: _open_locked(path, fcntl.LOCK_SH), undo=_close_if_open)
         if fd is None:
             raise BlixardError(Code.NOT_FOUND, f"image {path.name} is not in {self._root}")
@@ -100,5 +100,5 @@ def _open_claimed(path: Path) -> int | None:
 def _in_use(path: Path) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"image {path.name} is in use: a disk is being made on it, or it is being imported",
+        f"image {path.name} is in use: a disk is being created from it, or it is being imported",
     )

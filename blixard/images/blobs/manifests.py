@@ -98,6 +98,6 @@ def make(fd: int, sha256: str, kind: Kind) -> Manifest:
     if (found := file_hash.hexdigest()) != sha256:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"image {sha256} is damaged: its content has the SHA-256 {found} now",
+            f"image {sha256} is damaged: the SHA-256 of its content is now {found}",
         )
     return chunker.finish(sha256)

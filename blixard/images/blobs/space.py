@@ -58,8 +58,8 @@ class SpaceLedger:
             if needed_bytes > left:
                 raise BlixardError(
                     Code.RESOURCE_EXHAUSTED,
-                    f"the image store {self._root} may take {self._max_bytes} bytes: "
-                    f"{needed_bytes} bytes needed, {max(0, left)} bytes left",
+                    f"the image store {self._root} is limited to {self._max_bytes} bytes: "
+                    f"{needed_bytes} bytes needed, {max(0, left)} bytes available",
                 )
             available = min(available, left)
         self._open.add(reservation)

@@ -42,7 +42,7 @@ class Room:
                 free_bytes=free,
                 used_bytes=used,
             )
-            with storage_errors(self.root, "make room"):
+            with storage_errors(self.root, "free up space"):
                 await in_thread(
                     lambda: incoming_files.make_room(self._layout, self._ledger.pending_bytes)
                 )

@@ -68,9 +68,9 @@ async def rehashed(fd: int, sha256: str, progress: Progress | None, step: Step) 
     except OSError as error:
         if error.errno != errno.EIO:
             raise
-        return f"the disk does not give the bytes after {work.done_bytes}"
+        return f"the file cannot be read beyond byte {work.done_bytes}"
     found = work.hexdigest()
-    return "" if found == sha256 else f"its content has the SHA-256 {found} now"
+    return "" if found == sha256 else f"the SHA-256 of its content is now {found}"
 
 
 def note(fd: int, path: Path, mark: Path, stamp: Path, problem: str) -> None:

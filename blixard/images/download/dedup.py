@@ -35,7 +35,7 @@ def reuse(
     :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full.
     """
     layout, common = Layout(root), Counter[str]()
-    with storage_errors(root, "look for what other images have"):
+    with storage_errors(root, "search other images for reusable chunks"):
         paths, kind = layout.find_images(), arriving.manifest.kind
         if not paths:
             return ()

@@ -44,11 +44,11 @@ def apply_patch(patch: bytes | memoryview, reference: bytes, length: int) -> byt
     """
     try:
         if zstandard.frame_content_size(patch) != length:
-            raise BadPatch(f"it is not for a chunk of {length} bytes")
+            raise BadPatch(f"the patch does not produce a chunk of {length} bytes")
         unpacker = zstandard.ZstdDecompressor(dict_data=_dictionary(reference))
         return unpacker.decompress(patch, max_output_size=length)
     except zstandard.ZstdError as error:
-        raise BadPatch(f"it does not unpack: {error}") from error
+        raise BadPatch(f"the patch cannot be decompressed: {error}") from error
 
 
 def workers() -> ThreadPoolExecutor:

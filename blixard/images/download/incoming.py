@@ -92,7 +92,7 @@ class Arriving:
         """
         manifest, view = self.manifest, memoryview(data)
         if (wrong := manifest.first_wrong(first, view)) is not None:
-            raise WrongChunk(f"chunk {wrong} of image {manifest.sha256} has another hash")
+            raise WrongChunk(f"chunk {wrong} of image {manifest.sha256} does not match its digest")
         chunks, new_bytes = range(first, first + -(-len(view) // manifest.chunk_bytes)), len(view)
         if self._done.part(chunks):
             new_bytes -= sum(map(manifest.length, filter(self.has, chunks)))
@@ -167,7 +167,7 @@ class Arriving:
         self._end_threads()
         try:
             if not self._published:
-                with storage_errors(self._layout.root, "keep what arrived of an image"):
+                with storage_errors(self._layout.root, "save a partially received image"):
                     incoming_files.keep(self._layout, self.manifest, self._fd, self._done)
         finally:
             os.close(self._fd)
@@ -177,7 +177,7 @@ class Arriving:
         self._end_threads()
         try:
             if not self._published:
-                with storage_errors(self._layout.root, "remove what arrived of an image"):
+                with storage_errors(self._layout.root, "remove a partially received image"):
                     incoming_files.remove(self._layout, self.manifest.sha256)
         finally:
             os.close(self._fd)
@@ -210,7 +210,7 @@ class Arriving:
             )
         ]
         if not lost:
-            return invalid("manifest", f"it is not that of an image {manifest.sha256}")
+            return invalid("manifest", f"the manifest does not describe image {manifest.sha256}")
         with self._lock:
             for index in lost:
                 self._done.discard(index)
@@ -219,7 +219,7 @@ class Arriving:
         self._hash = PrefixHash(self._fd, manifest, self.lacks)
         return BlixardError(
             Code.FAILED_PRECONDITION,
-            f"the disk of {self._layout.root} gives other bytes than were written to it, "
+            f"the disk that holds {self._layout.root} returned different data than was written, "
             f"in {len(lost)} chunks",
         )
 
@@ -235,7 +235,7 @@ def arrive(root: Path, manifest: Manifest, *, is_confirmed: bool = False) -> Arr
         INTERNAL.
     """
     layout = Layout(root)
-    with storage_errors(root, "begin to take in an image", needed_bytes=manifest.size_bytes):
+    with storage_errors(root, "start receiving an image", needed_bytes=manifest.size_bytes):
         fd = incoming_files.open_locked(layout, manifest)
         try:
             # Data from an earlier run may have changed on disk, even where holes are expected.

@@ -49,7 +49,7 @@ class Bitmap:
         wanted = -(-size // 8)
         bits = unpacked(data, wanted, "bitmap")
         if len(bits) != wanted or (size % 8 and bits[-1] >> size % 8):
-            raise invalid("bitmap", f"it is no set of numbers below {size}")
+            raise invalid("bitmap", f"the data is not a valid bitmap of size {size}")
         bitmap = cls.__new__(cls)
         bitmap.size = size
         bitmap._bits = bytearray(bits)
@@ -85,7 +85,7 @@ class Bitmap:
 
     def _check(self, number: int) -> None:
         if not 0 <= number < self.size:
-            raise IndexError(f"{number} is none of the numbers below {self.size}")
+            raise IndexError(f"{number} is out of range for a bitmap of size {self.size}")
 
     def __contains__(self, number: int) -> bool:
         return 0 <= number < self.size and bool(self._bits[number >> 3] >> (number & 7) & 1)
@@ -129,7 +129,7 @@ class Bitmap:
 
     def _same(self, other: Bitmap) -> int:
         if other.size != self.size:
-            raise ValueError(f"sets of {self.size} and {other.size} numbers do not go together")
+            raise ValueError(f"cannot combine bitmaps of sizes {self.size} and {other.size}")
         return other._value()
 
     def _value(self) -> int:

@@ -39,9 +39,10 @@ COMPRESSED = frozenset({Form.XZ, Form.GZIP, Form.ZSTD, Form.BZIP2})
 ARCHIVES = frozenset({Form.TAR, Form.ZIP})
 
 DESCRIPTOR = b"# Disk DescriptorFile"
-UNPACK = "unpack it, and import the disk that is in it"
+UNPACK = "unpack it, and import the disk that it contains"
 FLATTEN = (
-    "where its other files are, make one of them: qemu-img convert -O qcow2 SOURCE TARGET.qcow2"
+    "merge the files into one, in the directory that holds all of them: qemu-img convert -O qcow2 "
+    "SOURCE TARGET.qcow2"
 )
 
 _MAGIC = (
@@ -62,41 +63,44 @@ _UNLOCK = (
     "qemu-img convert --object secret,id=key,file=PASSWORD_FILE "
     "--image-opts driver=luks,file.filename=SOURCE,key-secret=key -O qcow2 TARGET.qcow2"
 )
-_AS_IT_IS = "for a guest that unlocks it itself, import it with --format raw"
+_AS_IT_IS = "if the guest unlocks the volume itself, import it with --format raw"
 _OTHER_FILES = (
     (rb"LUKS\xba\xbe\0\x01", f"an encrypted LUKS volume: {_AS_IT_IS}, or decrypt it: {_UNLOCK}"),
     (rb"LUKS\xba\xbe", f"an encrypted LUKS2 volume: {_AS_IT_IS}"),
     (DESCRIPTOR, f"a VMDK descriptor, which only names the disk's files; {FLATTEN}"),
-    (rb"COWD", f"a VMDK that holds the changes since a snapshot, no whole disk; {FLATTEN}"),
-    (rb"7z\xbc\xaf\x27\x1c", f"a 7z archive, which is not read here: {UNPACK}"),
-    (rb"Rar!\x1a\x07", f"a RAR archive, which is not read here: {UNPACK}"),
-    (rb"\x04\x22\x4d\x18", f"LZ4-compressed, which is not read here: {UNPACK}"),
-    (rb"VMA\0\0\0\0\x01", f"a Proxmox backup (VMA), which is not read here: {UNPACK}"),
-    (rb"%PDF-", "a PDF document, no disk"),
+    (rb"COWD", f"a snapshot delta VMDK, not a complete disk; {FLATTEN}"),
+    (rb"7z\xbc\xaf\x27\x1c", f"a 7z archive, which is not supported: {UNPACK}"),
+    (rb"Rar!\x1a\x07", f"a RAR archive, which is not supported: {UNPACK}"),
+    (rb"\x04\x22\x4d\x18", f"LZ4-compressed, which is not supported: {UNPACK}"),
+    (rb"VMA\0\0\0\0\x01", f"a Proxmox backup (VMA), which is not supported: {UNPACK}"),
+    (rb"%PDF-", "a PDF document, not a disk image"),
 )  # fmt: skip
 
-_ADDRESS = "see whether the address is that of the file itself, and needs no login"
+_ADDRESS = "check that the URL points directly to the file and does not require a login"
 _PROLOGUE = r"(<\?xml[^>]*>\s*)?(<!--(?:(?!-->).)*-->\s*)*"
 _TEXTS = (
     (
         _PROLOGUE + r"<(!doctype\s+html|html|head|body|title|meta|script|h1)\b",
-        f"an HTML page, no disk: {_ADDRESS}",
+        f"an HTML page, not a disk image: {_ADDRESS}",
     ),
     (
         _PROLOGUE + r"<(\w+:)?Envelope\b[^>]*ovf",
-        "an OVF description, no disk: import the disk file that it names, or make the whole VM "
-        "with `blixard vm import`",
+        "an OVF description, not a disk image: import the disk file that it names, or import the "
+        "complete VM with `blixard vm import`",
     ),
-    (r"<\?xml\s|<Error>", f"an XML document, no disk: {_ADDRESS}"),
-    (r'\{\s*"[^"\n]*"\s*:', f"a JSON document, no disk: {_ADDRESS}"),
+    (r"<\?xml\s|<Error>", f"an XML document, not a disk image: {_ADDRESS}"),
+    (r'\{\s*"[^"\n]*"\s*:', f"a JSON document, not a disk image: {_ADDRESS}"),
     (
         r"([45]\d\d:? )?(Not Found|Forbidden|Unauthorized|Access Denied)\b",
-        f"a server's error message, no disk: {_ADDRESS}",
+        f"a server's error message, not a disk image: {_ADDRESS}",
     ),
-    (r"version https://git-lfs", "a Git LFS pointer, no disk: get the file that it stands for"),
+    (
+        r"version https://git-lfs",
+        "a Git LFS pointer, not a disk image: download the file that it points to",
+    ),
     (
         r"[0-9a-f]{32,128} [ *]\S|SHA\d+ ?\(.*\) ?= |-----BEGIN PGP ",
-        "a list of checksums or a signature, no disk: import the file that it is about",
+        "a checksum list or a signature, not a disk image: import the file that it refers to",
     ),
 )
 _BINARY = re.compile(r"[\x00-\x08\x0e-\x1a]")

@@ -106,14 +106,17 @@ def probe(
         if wanted is ImageFormat.RAW:
             raise invalid(
                 "format",
-                "declared raw, but the content is a qcow2 image; declare qcow2, or make it raw: "
-                "qemu-img convert -f qcow2 -O raw SOURCE TARGET.raw",
+                "the declared format is raw, but the content is a qcow2 image; declare qcow2, or "
+                "convert it to raw: qemu-img convert -f qcow2 -O raw SOURCE TARGET.raw",
             )
         format_, virtual_size = ImageFormat.QCOW2, _qcow2_size(header, size)
     else:
         _refuse_foreign(header)
         if wanted is ImageFormat.QCOW2:
-            raise invalid("format", f"declared qcow2, but it begins with {header[:4].hex()!r}")
+            raise invalid(
+                "format",
+                f"the declared format is qcow2, but the content begins with {header[:4].hex()!r}",
+            )
         # QEMU pads a raw file with zeros to a multiple of the sector size.
         format_, virtual_size = ImageFormat.RAW, -(-size // SECTOR_BYTES) * SECTOR_BYTES
     check_virtual_size(virtual_size, max_virtual_size_bytes)
@@ -127,7 +130,7 @@ def check_virtual_size(virtual_size: int, max_virtual_size_bytes: int) -> None:
     if virtual_size > max_virtual_size_bytes:
         raise invalid(
             "source",
-            f"the virtual size of {virtual_size} bytes is over the limit of "
+            f"the virtual size of {virtual_size} bytes exceeds the limit of "
             f"{max_virtual_size_bytes} bytes",
         )
 
@@ -153,5 +156,6 @@ def _refuse_foreign(header: bytes) -> None:
 
 def _not_stored(foreign: _Foreign) -> BlixardError:
     return invalid(
-        "format", f"the content is {foreign.name}; raw and qcow2 are stored: {foreign.remedy}"
+        "format",
+        f"the content is {foreign.name}, but only raw and qcow2 can be stored: {foreign.remedy}",
     )

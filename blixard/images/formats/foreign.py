@@ -29,7 +29,7 @@ _VHD = struct.Struct(">8s40xQ4xI")  # cookie, current size, type
 _VHD_FIXED, _VHD_DYNAMIC = 2, 3
 _VDI_WHOLE = (1, 2)  # dynamic, fixed
 
-_MERGE = "have its hypervisor export or clone it to one file, and import that"
+_MERGE = "export or clone the disk to a single file with its hypervisor, and import that file"
 
 
 def is_fixed_vhd(last_sector: bytes, size: int) -> bool:
@@ -70,7 +70,9 @@ def vmdk_capacity(header: bytes) -> int:
 
 def cut_short(form: Form) -> BlixardError:
     """Return the error for a truncated file."""
-    return invalid("source", f"the {form.name} file is damaged or cut short: get it again")
+    return invalid(
+        "source", f"the {form.name} file is damaged or truncated: download or copy it again"
+    )
 
 
 def _check_vmdk(header: bytes, read: Read, size: int) -> None:
@@ -81,7 +83,7 @@ def _check_vmdk(header: bytes, read: Read, size: int) -> None:
     # Without a capacity, QEMU opens whatever files the descriptor names.
     whole = re.search(rb'createType\s*=\s*"(monolithicSparse|streamOptimized)"', descriptor)
     if not capacity or not whole:
-        raise invalid("source", f"the VMDK is one of several files that make a disk; {FLATTEN}")
+        raise invalid("source", f"the VMDK is only one of the files of a split disk; {FLATTEN}")
     # A stream written by VMware ends with its tables, followed by an end marker of zeros.
     if header[_TABLES_OFFSET] == _TABLES_AT_END and any(read(size - SECTOR_BYTES, 16)):
         raise cut_short(Form.VMDK)
@@ -91,5 +93,7 @@ def _check_vmdk(header: bytes, read: Read, size: int) -> None:
 
 def _changes(form: Form, remedy: str) -> BlixardError:
     return invalid(
-        "source", f"the {form.name} holds the changes since a snapshot, no whole disk; {remedy}"
+        "source",
+        f"the {form.name} contains only the changes since a snapshot, not a complete disk; "
+        f"{remedy}",
     )

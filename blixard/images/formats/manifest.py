@@ -176,22 +176,29 @@ def decode(data: bytes, digest: str) -> Manifest:
     """
     kind = Kind.of(digest)
     if (actual := kind.spelled(chunk_digest(data, kind))) != digest:
-        raise invalid("manifest", f"its digest is {actual}, not {digest}")
+        raise invalid("manifest", f"the manifest's digest is {actual}, not {digest}")
     try:
         manifest = msgspec.msgpack.decode(data, type=Manifest)
     except msgspec.MsgspecError as error:
-        raise invalid("manifest", f"it does not parse: {error}") from error
+        raise invalid("manifest", f"the manifest cannot be parsed: {error}") from error
     if manifest.kind is not kind:
-        raise invalid("manifest", f"its digest is by {kind}, its chunks are by {manifest.kind}")
+        raise invalid(
+            "manifest",
+            f"the manifest's digest uses {kind}, but its chunk digests use {manifest.kind}",
+        )
     chunk, size = manifest.chunk_bytes, manifest.size_bytes
     if not 4096 <= chunk <= MAX_BODY_BYTES or chunk & (chunk - 1) or size < 0:
         raise invalid(
             "manifest",
-            f"{size} bytes in chunks of {chunk}: not a size and a power of two from 4096 to "
-            f"{MAX_BODY_BYTES}",
+            f"invalid image size {size} or chunk size {chunk}: the image size must not be "
+            f"negative, and the chunk size must be a power of two from 4096 to {MAX_BODY_BYTES}",
         )
     if len(manifest.digests) != -(-size // chunk) * DIGEST_BYTES:
-        raise invalid("manifest", f"{len(manifest.digests)} bytes of digests for {size} in {chunk}")
+        raise invalid(
+            "manifest",
+            f"{len(manifest.digests)} bytes of digests do not match an image of {size} bytes with "
+            f"{chunk}-byte chunks",
+        )
     return manifest
 
 

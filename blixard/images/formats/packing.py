@@ -22,7 +22,7 @@ def unpacked(data: bytes | memoryview, most_bytes: int, field: str) -> bytes:
     try:
         plain = inflate.decompress(data, most_bytes + 1)
     except zlib.error as error:
-        raise invalid(field, f"it does not unpack: {error}") from error
+        raise invalid(field, f"the data cannot be decompressed: {error}") from error
     if len(plain) > most_bytes or not inflate.eof:
-        raise invalid(field, f"it is longer than {most_bytes} bytes, or cut short")
+        raise invalid(field, f"the data is truncated or longer than {most_bytes} bytes")
     return plain

@@ -21,7 +21,7 @@ LIMITS = Limits(wall_seconds=600.0, cpu_seconds=300, memory_bytes=1 << 30, file_
 CONCURRENCY = 2
 _LEAKED = 3  # exit status of `qemu-img check` for leaked clusters, which are harmless
 
-_REWRITE = "write its tables anew: qemu-img convert -O qcow2 SOURCE TARGET.qcow2"
+_REWRITE = "rewrite the image: qemu-img convert -O qcow2 SOURCE TARGET.qcow2"
 
 _log = structlog.get_logger(__name__)
 
@@ -59,25 +59,23 @@ class Examiner:
             seconds = f"{self._limits.wall_seconds:g} s"
             raise invalid(
                 "source",
-                f"the tables of the qcow2 image were not read within {seconds}; {_REWRITE}",
+                f"the tables of the qcow2 image could not be checked within {seconds}; {_REWRITE}",
             ) from error
         if ended.status not in {0, _LEAKED}:
             output = (ended.output + ended.errors).decode("utf-8", "replace")
             # Only log the output: QEMU may quote from the untrusted file.
-            _log.warning(
-                "an image is refused by qemu-img", status=ended.status, said=output[-2000:]
-            )
+            _log.warning("image failed qemu-img check", status=ended.status, said=output[-2000:])
             raise invalid("source", _refusal(ended.status, self._limits))
 
 
 def _refusal(status: int, limits: Limits) -> str:
     if status == 2:
         return (
-            "damaged qcow2 image: qemu-img check finds errors in its tables; "
-            "repair it: qemu-img check -r all SOURCE"
+            "damaged qcow2 image: qemu-img check found errors in its tables; repair it: qemu-img "
+            "check -r all SOURCE"
         )
     return (
-        "qemu-img cannot read the tables of the qcow2 image within "
-        f"{limits.memory_bytes >> 20} MiB and {limits.cpu_seconds} s of processor time "
-        f"(it ended with status {status}); {_REWRITE}"
+        f"qemu-img cannot read the tables of the qcow2 image within {limits.memory_bytes >> 20} "
+        f"MiB of memory and {limits.cpu_seconds} s of CPU time (it exited with status {status}); "
+        f"{_REWRITE}"
     )

@@ -39,9 +39,14 @@ class Published:
 def check_hashes(found: SourceFile, sha256: str, sha512: str) -> None:
     """Raise INVALID_ARGUMENT if a source's hashes differ from the non-empty expected hashes."""
     if sha256 not in {"", found.sha256}:
-        raise invalid("sha256", f"expected {sha256}, the content has {found.sha256}")
+        raise invalid(
+            "sha256", f"checksum mismatch: expected {sha256}, the content has {found.sha256}"
+        )
     if sha512 not in {"", found.sha512}:
-        raise invalid("checksum", f"expected sha512 {sha512}, the content has {found.sha512}")
+        raise invalid(
+            "checksum",
+            f"checksum mismatch: expected sha512 {sha512}, the content has {found.sha512}",
+        )
 
 
 async def hashed(fd: int, *, with_sha512: bool) -> SourceFile:

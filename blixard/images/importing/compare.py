@@ -50,7 +50,9 @@ class Comparison:
         if self._size is not None and self._arrived > self._size:
             self._open = False
             raise invalid(
-                "size", f"{self._size} bytes were announced; {self._arrived} or more arrive"
+                "size",
+                f"the declared size is {self._size} bytes, but at least {self._arrived} bytes "
+                "were sent",
             )
         await in_thread(lambda: self._sha256.update(data))
 
@@ -70,14 +72,21 @@ class Comparison:
         self._check_open()
         self._open = False
         if self._size is not None and self._arrived < self._size:
-            raise invalid("size", f"{self._size} bytes were announced, {self._arrived} arrived")
+            raise invalid(
+                "size",
+                f"the declared size is {self._size} bytes, but only {self._arrived} bytes were "
+                "received",
+            )
         if (found := self._hexdigest()) != self._expected:
-            raise invalid("sha256", f"expected {self._expected}, the content has {found}")
+            raise invalid(
+                "sha256", f"checksum mismatch: expected {self._expected}, the content has {found}"
+            )
         image = await self._look(self._expected)
         if image is None:
             raise BlixardError(
                 Code.UNAVAILABLE,
-                "the same content was here and went while the source was read: import it again",
+                "the stored image with the same content was removed while the source was being "
+                "read: import it again",
             )
         if self._declared_format not in {"", image.format.value}:
             raise invalid("format", f"the content is {image.format.value}")
@@ -104,4 +113,4 @@ class Comparison:
 
     def _check_open(self) -> None:
         if not self._open:
-            raise BlixardError(Code.FAILED_PRECONDITION, "the upload is over")
+            raise BlixardError(Code.FAILED_PRECONDITION, "the upload has ended")

@@ -106,7 +106,7 @@ def _described(disk: Disk) -> str:
 def _failure(form: Form, ended: Ended) -> Exception:
     stderr = ended.errors.decode("utf-8", "replace")
     # Only log the output: QEMU may quote from the untrusted file.
-    _log.warning("qemu-img cannot convert an image", status=ended.status, said=stderr[-2000:])
+    _log.warning("qemu-img failed to convert an image", status=ended.status, said=stderr[-2000:])
     if (known := ended.as_os_error()) is not None:
         return known
     if form is Form.VHDX and "log that needs to be replayed" in stderr:
@@ -116,7 +116,8 @@ def _failure(form: Form, ended: Ended) -> Exception:
     if form is Form.VHDX and "Operation not supported" in stderr:
         return invalid(
             "source",
-            "the VHDX holds the changes since a checkpoint, or has sectors of 4 KiB: have Hyper-V "
-            "convert it to one file with sectors of 512 bytes, and import that",
+            "the VHDX is a differencing disk (from a Hyper-V checkpoint) or has 4 KiB sectors: "
+            "use Hyper-V to convert it to a single file with 512-byte sectors, and import that "
+            "file",
         )
     return foreign.cut_short(form)

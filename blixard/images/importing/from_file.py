@@ -106,8 +106,7 @@ def check_unchanged(fd: int, before: os.stat_result) -> None:
 def _changed(before: os.stat_result, after: os.stat_result) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        "the image source changed while it was read "
-        f"({before.st_size} bytes at the start, {after.st_size} now); import it again "
-        "when nothing writes to it",
+        f"the image source changed while it was being read ({before.st_size} bytes at the start, "
+        f"{after.st_size} now); import it again when nothing is writing to it",
         field="source",
     )

@@ -118,7 +118,8 @@ def not_kept() -> BlixardError:
     """Return the error for an attempt to resume from a prefix that this node does not have."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        "this node does not have that beginning of the file: send all of it",
+        "cannot resume the upload because this node does not have the first part of the file: "
+        "send the complete file",
         field="offset_bytes",
     )
 

@@ -143,7 +143,7 @@ async def unpack_to_tar(
     """
     size = os.fstat(source).st_size
     limits = _limits(size)
-    with _within(limits, size, "unpack it yourself"):
+    with _within(limits, size, "unpack it manually"):
         sandbox = image_sandbox()
         work = unpack(sandbox, source, form, target, declared_raw=False, limits=limits, as_tar=True)
         await _watched(work, look)
@@ -177,11 +177,11 @@ def _disk(fd: int, place: tuple[int, int] | None, declared_format: str) -> Disk:
     if form in containers.CONVERTED and declared_format == Form.RAW:
         raise invalid(
             "format",
-            f"declared raw, but the content is a {form.name} disk, which is stored as qcow2: "
-            "declare no format",
+            f"the declared format is raw, but the content is a {form.name} disk, which is stored "
+            "as qcow2: omit the format",
         )
     if place is not None and form not in containers.CONVERTED:
-        raise invalid("source", "the archive changed while it was read")
+        raise invalid("source", "the archive changed while it was being read")
     if form is Form.RAW and declared_format != Form.RAW and _is_fixed_vhd(fd):
         return Disk(fd=fd, form=Form.VHD, size=size - foreign.SECTOR_BYTES, is_bare=True)
     return Disk(fd=fd, form=form, size=size, offset=offset)
@@ -200,10 +200,10 @@ def _limits(size: int) -> Limits:
 
 @contextmanager
 def _within(
-    limits: Limits, size: int, by_hand: str = "make a raw or qcow2 file of it yourself"
+    limits: Limits, size: int, by_hand: str = "convert it to raw or qcow2 manually"
 ) -> Iterator[None]:
     """Translate an exceeded time or file size limit into an INVALID_ARGUMENT error."""
-    remedy = f"if you trust it, {by_hand}, and import that"
+    remedy = f"if you trust the file, {by_hand}, and import the result"
     try:
         yield
     except TimeoutError as error:

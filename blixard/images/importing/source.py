@@ -72,10 +72,10 @@ def _split(roots: Sequence[Path], path: str) -> tuple[Path, PurePosixPath]:
         for root in roots:
             if wanted.is_relative_to(root) and wanted != PurePosixPath(root):
                 return root, wanted.relative_to(root)
-    allowed = ", ".join(str(root) for root in roots) or "none is configured"
+    allowed = ", ".join(str(root) for root in roots) or "none are configured"
     raise BlixardError(
         Code.PERMISSION_DENIED,
-        f"{path!r} is not beneath a directory that images may be imported from ({allowed})",
+        f"{path!r} is not inside a directory that images may be imported from ({allowed})",
         field="source",
     )
 
@@ -152,9 +152,9 @@ def _refusal(error: OSError, path: str) -> BlixardError:
         case errno.ENOENT | errno.ENOTDIR:
             code, why = Code.NOT_FOUND, "there is no such file"
         case errno.ELOOP | errno.EXDEV:
-            code, why = Code.PERMISSION_DENIED, "links are not followed"
+            code, why = Code.PERMISSION_DENIED, "symbolic links are not followed"
         case errno.EACCES | errno.EPERM:
-            code, why = Code.PERMISSION_DENIED, "the daemon may not read it"
+            code, why = Code.PERMISSION_DENIED, "the daemon has no permission to read it"
         case errno.ENAMETOOLONG:
             code, why = Code.INVALID_ARGUMENT, "the name is too long"
         case _:

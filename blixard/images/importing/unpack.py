@@ -75,8 +75,8 @@ async def unpack(
         raise OSError(answer.errno, os.strerror(answer.errno))
     if not answer.layers:
         stderr = ended.errors.decode("utf-8", "replace")[-2000:]
-        _log.warning("the unpacker gave no answer", status=ended.status, said=stderr)
+        _log.warning("the unpacker returned no result", status=ended.status, said=stderr)
         raise ended.as_os_error() or invalid(
-            "source", f"the {form.value} file cannot be read here: {UNPACK}"
+            "source", f"the {form.value} file could not be unpacked: {UNPACK}"
         )
     return answer

@@ -108,7 +108,10 @@ class Upload:
         importer = self._partial.importer
         total = importer.size + len(data)
         if self._size is not None and total > self._size:
-            raise invalid("size", f"{self._size} bytes were announced; {total} or more arrive")
+            raise invalid(
+                "size",
+                f"the declared size is {self._size} bytes, but at least {total} bytes were sent",
+            )
         self._probe_early(data)
         if total > self._reservation.promised_bytes:
             needed = total - self._reservation.promised_bytes
@@ -262,7 +265,10 @@ class Upload:
         partial = self._partial
         arrived = partial.importer.size
         if self._size is not None and arrived < self._size:
-            raise invalid("size", f"{self._size} bytes were announced, {arrived} arrived")
+            raise invalid(
+                "size",
+                f"the declared size is {self._size} bytes, but only {arrived} bytes were received",
+            )
 
         with storage_errors(self._room.root, "store an image", needed_bytes=arrived):
             if self._keeps:  # a resumable prefix must end at a block boundary
@@ -318,7 +324,7 @@ class Upload:
             try:
                 is_kept = keep and self._keep()
             except OSError as error:  # do not hide the error that interrupted the upload
-                _log.warning("cannot keep what has arrived of an image: %s", error)
+                _log.warning("failed to save a partially uploaded image: %s", error)
             try:
                 if not is_kept:
                     self._partial.keep_nothing()

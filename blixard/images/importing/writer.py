@@ -136,7 +136,7 @@ class Importer:
     @property
     def manifest(self) -> Manifest:
         """The manifest, available after `finish`."""
-        assert self._manifest is not None, "it is not finished"
+        assert self._manifest is not None, "finish() has not been called"
         return self._manifest
 
     def close(self) -> None:

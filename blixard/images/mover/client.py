@@ -96,7 +96,7 @@ class Mover:
             return
         order.is_cancelled, order.is_interrupted = True, False
         if order.mover is None:
-            self._end(order, Code.CONFLICT, "it was cancelled")
+            self._end(order, Code.CONFLICT, "the transfer was cancelled")
             return
         with suppress(ConnectionError):  # `_died` ends the order
             await order.mover.say(m.Cancel(sha256=sha256))
@@ -163,10 +163,10 @@ class Mover:
             order.mover = None
             order.deaths += 1
             if order.is_cancelled:
-                self._end(order, Code.CONFLICT, "it was cancelled")
+                self._end(order, Code.CONFLICT, "the transfer was cancelled")
             elif order.deaths > DEATHS_MOST:
-                why = f"the process that moves images ended {order.deaths} times over it"
-                self._end(order, Code.INTERNAL, f"{why}: the daemon's log says more")
+                why = f"the image transfer process exited {order.deaths} times during this transfer"
+                self._end(order, Code.INTERNAL, f"{why}: see the daemon's log for details")
             else:
                 self._begin(self._order(order))
 
@@ -180,7 +180,11 @@ class Mover:
                     await process.say(m.Lane(call=call, offer=offer))
                     return
                 if asked.no_way:
-                    _log.info("no lane: an image is carried", node=peer, why=asked.no_way)
+                    _log.info(
+                        "no direct data channel, relaying the image through the daemons",
+                        node=peer,
+                        why=asked.no_way,
+                    )
                 connection, carrier = await self._ways.carry(peer, sha256)
                 with connection:
                     await process.say(m.Carried(call=call, carrier=carrier), [connection])

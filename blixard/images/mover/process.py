@@ -8,7 +8,7 @@ from blixard.dataplane.sidecar import process
 from blixard.dataplane.sidecar.process import Kind, Sidecar
 from blixard.images.mover import messages as m
 
-MOVER = Kind("blixard.images.mover", "the process that moves images", m.to_daemon)
+MOVER = Kind("blixard.images.mover", "the image transfer process", m.to_daemon)
 MoverProcess = Sidecar[m.ToDaemon]
 
 

@@ -111,7 +111,7 @@ class Worker:
                 if self._listener is not None:
                     self._listener.contexts = self._contexts
             case m.Begin():
-                raise AssertionError("a mover begins once")
+                raise AssertionError("the mover receives Begin only once")
 
     def _fetch(self, message: m.Fetch) -> None:
         sha256 = message.order.sha256
@@ -154,7 +154,11 @@ class Worker:
                 self._no_way[peer] = time.monotonic() + NO_WAY_SECONDS, str(error)
                 answer, files = self._ask(peer, sha256, str(error))
         if not isinstance(answer, m.Carried):
-            raise LinkBroken(answer.why if isinstance(answer, m.NoAnswer) else "no way to it")
+            raise LinkBroken(
+                answer.why
+                if isinstance(answer, m.NoAnswer)
+                else "no connection to the node is available"
+            )
         return self._keep(SocketLink(socket.socket(fileno=files[0]), peer, answer.carrier))
 
     def _ask(self, peer: str, sha256: str, no_way: str) -> _Answer:

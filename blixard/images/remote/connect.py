@@ -89,10 +89,10 @@ class Connector:
             ) from error
         except aiohttp.InvalidURL as error:  # a numeric host that getaddrinfo accepts as an address
             raise BlixardError(
-                Code.INVALID_ARGUMENT, f"{shown(url.origin())} names no host", field="url"
+                Code.INVALID_ARGUMENT, f"{shown(url.origin())} has no valid host name", field="url"
             ) from error
         except TimeoutError as error:
-            raise Interrupted("the server fell silent") from error
+            raise Interrupted("the server stopped responding") from error
         except (aiohttp.ClientError, OSError) as error:
             raise Interrupted(_described(error)) from error
 
@@ -136,12 +136,12 @@ class _Pinned(AbstractResolver):
 def _described(error: Exception) -> str:
     """Describe a failure without the exception's text, which may quote what the server sent."""
     if isinstance(error, aiohttp.ClientConnectorSSLError):
-        return "no connection: TLS is refused"
+        return "connection failed: the TLS handshake was rejected"
     if isinstance(error, aiohttp.ClientConnectorError):
         number = error.os_error.errno
-        return f"no connection: {os.strerror(number) if number else 'the host did not answer'}"
+        return f"connection failed: {os.strerror(number) if number else 'the host did not respond'}"
     if isinstance(error, aiohttp.ClientPayloadError):
-        return "the connection ended before the file did"
+        return "the connection closed before the end of the file"
     if isinstance(error, aiohttp.ServerDisconnectedError):
         return "the server closed the connection"
-    return "the connection broke, or the reply was no HTTP"
+    return "the connection broke, or the response was not HTTP"

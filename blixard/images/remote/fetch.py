@@ -141,7 +141,7 @@ class Fetcher:
         except TimeoutError as error:
             raise BlixardError(
                 Code.DEADLINE_EXCEEDED,
-                f"{shown(start)} was not fetched within {self._limits.total_seconds:.0f} s",
+                f"{shown(start)} was not downloaded within {self._limits.total_seconds:.0f} s",
                 field="url",
             ) from error
 
@@ -166,13 +166,13 @@ class Fetcher:
             if failures > self._limits.failures or restarts > self._limits.restarts:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
-                    f"{shown(start)}: {problem.reason}; given up after "
-                    f"{transfer.position.offset} bytes",
+                    f"{shown(start)}: {problem.reason}; gave up after {transfer.position.offset} "
+                    "bytes",
                     field="url",
                 )
             pause = self._pause(failures)
             _log.info(
-                "an import is interrupted",
+                "image download interrupted, retrying",
                 url=shown(start),
                 reason=problem.reason,
                 offset=transfer.position.offset,
@@ -263,7 +263,7 @@ class _Transfer:
             self.position = msgspec.structs.replace(self.position, offset=offset)
             self._report()
         if self.position.total is not None and self.position.offset < self.position.total:
-            raise Interrupted("the server sent less than it announced")
+            raise Interrupted("the server sent fewer bytes than it announced")
 
     async def _begin(self, position: Position) -> Upload | Comparison:
         published = self._published
@@ -280,7 +280,9 @@ class _Transfer:
             )
         except BlixardError as error:
             if error.field == "offset_bytes":
-                raise Interrupted("what had arrived is gone", restart=True) from error
+                raise Interrupted(
+                    "the partially downloaded data is no longer available", restart=True
+                ) from error
             raise
 
     async def restart(self) -> None:

@@ -81,20 +81,22 @@ def judge(status: int, headers: Mapping[str, str], at: Position) -> Body | Moved
     if status in _REDIRECTS and headers.get("Location"):
         return Moved(headers["Location"])
     if status in _TRANSIENT:
-        return Again(reason=f"the server answered {status}")
+        return Again(reason=f"the server responded with status {status}")
     if status in {404, 410}:
-        raise BlixardError(Code.NOT_FOUND, f"the server answered {status}", field="url")
+        raise BlixardError(
+            Code.NOT_FOUND, f"the server responded with status {status}", field="url"
+        )
     if status in {401, 403}:
         raise _refused(
-            f"the server answered {status}: it wants a user and a password or a header "
-            "(--user, --header), or other ones"
+            f"the server responded with status {status}: credentials are missing or were "
+            "rejected; pass a user and password, or a header (--user, --header)"
         )
     if status == 416 and at.resumable:
-        return Again(reason="the content became shorter", restart=True)
+        return Again(reason="the file on the server became shorter", restart=True)
     if status not in {200, 206} or (status == 206 and not at.resumable):
-        raise _refused(f"the server answered {status}; 200 was expected")
+        raise _refused(f"the server responded with status {status} instead of 200")
     if headers.get("Content-Encoding", "identity").lower() != "identity":
-        raise _refused("the server sends the file re-encoded, though identity was asked for")
+        raise _refused("the server applied a content encoding, although identity was requested")
     return _partial(headers, at) if status == 206 else _whole(headers, at)
 
 
@@ -103,8 +105,8 @@ def _whole(headers: Mapping[str, str], at: Position) -> Body:
     if total is None and not at.verified:
         raise invalid(
             "sha256",
-            "missing: the server does not tell the file's length, so only its hash can show "
-            "that all of it has arrived",
+            "missing: the server does not report the file's length, so a checksum is required to "
+            "verify that the download is complete",
         )
     return Body(position=Position(total=total, etag=_etag(headers), verified=at.verified))
 
@@ -112,7 +114,7 @@ def _whole(headers: Mapping[str, str], at: Position) -> Body:
 def _partial(headers: Mapping[str, str], at: Position) -> Body | Again:
     match = _CONTENT_RANGE.fullmatch(headers.get("Content-Range", ""))
     if match is None or int(match[1]) != at.offset:
-        return Again(reason="the server sent another part than asked for", restart=True)
+        return Again(reason="the server sent a different range than was requested", restart=True)
     stop = int(match[2]) + 1
     total = at.total if match[3] == "*" else int(match[3])
     length = _number(headers)
@@ -125,7 +127,7 @@ def _partial(headers: Mapping[str, str], at: Position) -> Body | Again:
         and length in {None, stop - at.offset}
     )
     if not same:
-        return Again(reason="the content changed while it was fetched", restart=True)
+        return Again(reason="the file changed during the download", restart=True)
     return Body(position=msgspec.structs.replace(at, total=total))
 
 
@@ -134,7 +136,7 @@ def _number(headers: Mapping[str, str]) -> int | None:
     if text is None or "Transfer-Encoding" in headers:  # RFC 9112, 6.3: it overrides the length
         return None
     if not _LENGTH.fullmatch(text):
-        raise _refused("the server tells a length that is no number")
+        raise _refused("the server sent a Content-Length that is not a number")
     return int(text)
 
 

@@ -50,22 +50,26 @@ async def permitted_addresses(
         async with asyncio.timeout(seconds):
             found = await resolve(host.rstrip("."), port)
     except TimeoutError as error:
-        raise Interrupted(f"{host} cannot be looked up now") from error
+        raise Interrupted(f"temporary failure resolving {host}") from error
     except socket.gaierror as error:
         if error.errno != socket.EAI_NONAME:
-            raise Interrupted(f"{host} cannot be looked up now") from error
+            raise Interrupted(f"temporary failure resolving {host}") from error
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"there is no host {host}", field="url"
         ) from error
     except (OSError, UnicodeError) as error:
-        raise Interrupted(f"{host} cannot be looked up") from error
+        raise Interrupted(f"cannot resolve {host}") from error
     good = [address for address in found if is_permitted(address, allowed)]
     if not good:
         # Only log the addresses. Returning them would let the caller map internal networks.
-        _log.warning("an import from this host is refused", host=host, addresses=found)
+        _log.warning(
+            "refused an image import from a host with no permitted address",
+            host=host,
+            addresses=found,
+        )
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"{host} is at no public address and at none that images.allow_addresses allows",
+            f"{host} has no public address and no address that images.allow_addresses allows",
             field="url",
         )
     return good

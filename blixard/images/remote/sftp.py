@@ -49,7 +49,7 @@ class Packet:
         """The string that a HANDLE or DATA holds."""
         (length,) = _unpack(">I", self.payload)
         if len(self.payload) < 4 + length:
-            raise ProtocolError("a reply is shorter than it says")
+            raise ProtocolError("a reply is shorter than its declared length")
         return self.payload[4 : 4 + length]
 
 
@@ -88,7 +88,7 @@ class Packets:
         while len(self._buffer) >= 4:
             (length,) = struct.unpack_from(">I", self._buffer)
             if not 5 <= length <= PACKET_BYTES_MAX:
-                raise ProtocolError(f"a reply of {length} bytes")
+                raise ProtocolError(f"a reply has an invalid length of {length} bytes")
             if len(self._buffer) < 4 + length:
                 return
             kind, id_ = struct.unpack_from(">BI", self._buffer, 4)
@@ -152,15 +152,15 @@ class ReadAhead:
         """
         read = next((read for read in self._reads if read.id == packet.id), None)
         if read is None or read.data is not None:
-            raise ProtocolError("a reply to no request")
+            raise ProtocolError("a reply matches no request")
         if packet.kind == DATA and 0 < len(packet.string) <= read.length:
             read.data = packet.string
         elif packet.kind == STATUS and packet.status == EOF:
             read.data = b""
         elif packet.kind == STATUS:
-            raise ProtocolError(f"the server stops reading with status {packet.status}")
+            raise ProtocolError(f"a read failed on the server with status {packet.status}")
         else:
-            raise ProtocolError("a reply that is no answer to a read")
+            raise ProtocolError("the reply to a read request is invalid")
 
     def data(self) -> Iterator[bytes]:
         """Yield the contiguous data received since the last call."""
@@ -194,4 +194,4 @@ def _unpack(form: str, payload: bytes, at: int = 0) -> tuple[int, ...]:
     try:
         return struct.unpack_from(form, payload, at)
     except struct.error:
-        raise ProtocolError("a reply is cut short") from None
+        raise ProtocolError("a reply is truncated") from None

@@ -55,7 +55,7 @@ class SftpFile:
         self._send(sftp.request(sftp.INIT, sftp.VERSION))
         hello = self._next_reply()
         if hello.kind != sftp.VERSION_REPLY or hello.id < sftp.VERSION:
-            raise refused(f"{shown(self._url)}: the server does not speak SFTP 3")
+            raise refused(f"{shown(self._url)}: the server does not support SFTP version 3")
         # Check the type first: opening a pipe blocks, and opening a device can have side effects.
         facts = sftp.attributes(self._ask(sftp.ATTRS, sftp.STAT, path))
         if facts.mode is not None and not stat.S_ISREG(facts.mode):
@@ -98,7 +98,7 @@ class SftpFile:
         :raises Interrupted: with ``restart`` set, if they differ.
         """
         if self._stat() != self.facts:
-            raise Interrupted("the file changed while it was read", restart=True)
+            raise Interrupted("the file changed during the download", restart=True)
 
     def close(self) -> None:
         """Close the SSH connection. The caller has already shut down the socket."""
@@ -117,7 +117,7 @@ class SftpFile:
         if packet.kind == sftp.STATUS:
             raise _unreadable(self._url, packet.status)
         if packet.kind != expected or packet.id != self._id:
-            raise sftp.ProtocolError("the server answered something else")
+            raise sftp.ProtocolError("the server sent an unexpected reply")
         return packet
 
     def _send(self, data: bytes) -> None:
@@ -153,8 +153,8 @@ def _unreadable(url: URL, status: int) -> BlixardError:
     code = Code.NOT_FOUND if status == sftp.NO_SUCH_FILE else Code.FAILED_PRECONDITION
     why = {
         sftp.NO_SUCH_FILE: "there is no such file",
-        sftp.FORBIDDEN: "the server forbids reading it",
-    }.get(status, f"the server answered with status {status}")
+        sftp.FORBIDDEN: "the server denied permission to read it",
+    }.get(status, f"the server responded with status {status}")
     return BlixardError(code, f"{shown(url)}: {why}", field="url")
 
 
@@ -165,12 +165,12 @@ def translated(call: Callable[[], T]) -> T:
     except (paramiko.AuthenticationException, paramiko.ssh_exception.IncompatiblePeer):
         raise
     except TimeoutError as error:
-        raise Interrupted("the server fell silent") from error
+        raise Interrupted("the server stopped responding") from error
     except OSError as error:
         why = os.strerror(error.errno) if error.errno else "the connection broke"
         raise Interrupted(why) from error
     except (paramiko.SSHException, EOFError) as error:
-        raise Interrupted("the connection broke, or the reply was no SSH") from error
+        raise Interrupted("the connection broke, or the response was not SSH") from error
 
 
 def refused(message: str) -> BlixardError:

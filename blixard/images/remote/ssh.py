@@ -142,12 +142,12 @@ def _judged(file: SftpFile, position: Position) -> Body | Again:
     if size is None and not position.verified:
         raise BlixardError(
             Code.INVALID_ARGUMENT,
-            "missing: the server does not tell the file's length, so only its hash can show that "
-            "all of it has arrived",
+            "missing: the server does not report the file's length, so a checksum is required to "
+            "verify that the download is complete",
             field="sha256",
         )
     if position.offset and (size != position.total or position.offset > (size or 0)):
-        return Again(reason="the content changed while it was fetched", restart=True)
+        return Again(reason="the file changed during the download", restart=True)
     return Body(position=msgspec.structs.replace(position, total=size))
 
 
@@ -160,7 +160,7 @@ async def _chunks(thread: OwnThread, file: SftpFile) -> AsyncIterator[bytes]:
 async def _connected(addresses: list[str], port: int, seconds: float) -> socket.socket:
     """Return a blocking socket connected to the first address that accepts."""
     loop = asyncio.get_running_loop()
-    reason = "the host did not answer"
+    reason = "the host did not respond"
     for address in addresses:
         family = socket.AF_INET6 if ip_address(address).version == 6 else socket.AF_INET
         sock = socket.socket(family, socket.SOCK_STREAM)
@@ -176,7 +176,7 @@ async def _connected(addresses: list[str], port: int, seconds: float) -> socket.
             continue
         sock.setblocking(True)
         return sock
-    raise Interrupted(f"no connection: {reason}")
+    raise Interrupted(f"connection failed: {reason}")
 
 
 def _shut(sock: socket.socket) -> None:
@@ -187,7 +187,7 @@ def _shut(sock: socket.socket) -> None:
 def _text(path: Path) -> str:
     try:
         if not path.is_file():
-            raise _no_access(f"images.sftp_known_hosts_file {path} is not there")
+            raise _no_access(f"images.sftp_known_hosts_file {path} does not exist or is not a file")
         with path.open("rb") as file:
             return file.read(KNOWN_HOSTS_BYTES_MAX).decode("utf-8", "replace")
     except OSError as error:

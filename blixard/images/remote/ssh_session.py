@@ -36,14 +36,16 @@ def private_key(path: Path) -> Key:
         if not stat.S_ISREG(mode):
             raise refused(f"{setting} is not a regular file")
         if mode & 0o077:
-            raise refused(f"{setting} may be read by others: chmod 0600 {path}")
+            raise refused(f"{setting} is accessible to other users: chmod 0600 {path}")
         return paramiko.PKey.from_path(path)
     except OSError as error:
         raise refused(f"{setting} cannot be read: {error.strerror}") from error
     except TypeError as error:  # cryptography raises TypeError for a missing passphrase
-        raise refused(f"{setting} has a passphrase, and nobody is there to type it") from error
+        raise refused(
+            f"{setting} is protected by a passphrase, which the daemon cannot enter"
+        ) from error
     except (ValueError, paramiko.SSHException) as error:
-        raise refused(f"{setting} is no private key that can be used") from error
+        raise refused(f"{setting} is not a usable private key") from error
 
 
 def connect(
@@ -124,8 +126,9 @@ def _handshake(
         key = translated(transport.get_remote_server_key)
     except paramiko.ssh_exception.IncompatiblePeer as error:
         raise refused(
-            f"{host} and this node agree on no method, or it has no host key of a type that "
-            f"images.sftp_known_hosts_file has for it ({', '.join(known.accepted) or 'none'})"
+            f"{host} and this node have no SSH algorithm in common, or the host has no key of a "
+            "type that images.sftp_known_hosts_file lists for it "
+            f"({', '.join(known.accepted) or 'none'})"
         ) from error
     shown_key = f"{key.get_name()} {fingerprint(key.asbytes())}"
     if key.asbytes() in known.revoked:
@@ -134,12 +137,13 @@ def _handshake(
         return
     if known.accepted:
         raise refused(
-            f"the host key of {host} is {shown_key}, and images.sftp_known_hosts_file has another: "
-            "somebody else may be answering, or the host was set up anew"
+            f"the host key of {host} is {shown_key}, but images.sftp_known_hosts_file lists a "
+            "different key: another machine may be impersonating the host, or the host was "
+            "reinstalled"
         )
     raise refused(
-        f"{host} is not in images.sftp_known_hosts_file: compare its host key, {shown_key}, with "
-        "what its administrator says, then add it"
+        f"{host} is not in images.sftp_known_hosts_file: verify its host key, {shown_key}, with "
+        "the host's administrator, then add the key"
     )
 
 
@@ -149,8 +153,8 @@ def _log_in(transport: paramiko.Transport, url: URL, key: Key) -> None:
         more = translated(lambda: transport.auth_publickey(user, key))
     except paramiko.AuthenticationException as error:
         raise refused(
-            f"{shown(url.origin())} does not let {user} in with the key of images.sftp_key_file "
-            f"({key.get_name()} {fingerprint(key.asbytes())})"
+            f"{shown(url.origin())} rejected the login of {user} with the key in "
+            f"images.sftp_key_file ({key.get_name()} {fingerprint(key.asbytes())})"
         ) from error
     if more:
-        raise refused(f"{shown(url.origin())} wants more of {user} than a key")
+        raise refused(f"{shown(url.origin())} requires more than key authentication for {user}")

@@ -28,14 +28,14 @@ def parse_url(text: str) -> URL:
     if not text:
         raise invalid("url", "missing: the http, https or sftp URL of a disk image")
     if len(text) > URL_MAX:
-        raise invalid("url", f"it has {len(text)} characters; at most {URL_MAX} are accepted")
+        raise invalid("url", f"the URL has {len(text)} characters; the maximum is {URL_MAX}")
     if not _VISIBLE.fullmatch(text) or "\\" in text:
-        raise invalid("url", "it has characters that belong in no URL: percent-encode them")
+        raise invalid("url", "the URL contains invalid characters: percent-encode them")
     try:
         url = URL(text, encoded=True)
         port, host = url.port, url.raw_host
     except ValueError:
-        raise invalid("url", "it is no URL: https://HOST/PATH is one") from None
+        raise invalid("url", "not a valid URL: use the form https://HOST/PATH") from None
     if url.scheme not in SCHEMES:
         raise invalid("url", f"{url.scheme[:20]!r} is not one of {', '.join(SCHEMES)}")
     if url.scheme == "sftp":
@@ -43,11 +43,11 @@ def parse_url(text: str) -> URL:
     elif "@" in url.raw_authority:
         raise invalid(
             "url",
-            "it holds a user name or a password, which a URL is no place for: "
-            "give them apart (--user; username and password)",
+            "the URL must not contain a user name or password: pass them separately (--user; "
+            "username and password)",
         )
     if not host or port == 0 or not _is_host(host):
-        raise invalid("url", "it names no host: https://HOST/PATH does")
+        raise invalid("url", "the URL has no valid host: use the form https://HOST/PATH")
     return url.with_fragment(None)
 
 
@@ -62,16 +62,16 @@ def redirected(url: URL, location: str) -> URL:
         if target.scheme not in WEB:
             raise invalid("url", f"{target.scheme!r} is not one of {', '.join(WEB)}")
     except (BlixardError, ValueError) as error:
-        why = error.message if isinstance(error, BlixardError) else "it is no URL"
+        why = error.message if isinstance(error, BlixardError) else "the target is not a valid URL"
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{shown(url)} redirects to a place that is not followed: {why}",
+            f"{shown(url)} redirects to a location that is not allowed: {why}",
             field="url",
         ) from None
     if url.scheme == "https" and target.scheme == "http":
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{shown(url)} redirects from https to {shown(target)}, where nothing protects it",
+            f"{shown(url)} redirects from https to {shown(target)}, which is not protected by TLS",
             field="url",
         )
     return target
@@ -98,14 +98,14 @@ def sftp_path(url: URL) -> bytes:
 def _check_sftp(url: URL, text: str) -> None:
     if url.raw_password is not None or ":" in url.raw_authority.rpartition("@")[0]:
         raise invalid(
-            "url", "it holds a password, which a URL is no place for: images.sftp_key_file logs in"
+            "url", "the URL must not contain a password: the login uses images.sftp_key_file"
         )
     if not _USER.fullmatch(url.raw_user or ""):
-        raise invalid("url", "it names no user to log in as: sftp://USER@HOST/PATH does")
+        raise invalid("url", "the URL has no valid user name: use the form sftp://USER@HOST/PATH")
     if "?" in text:
-        raise invalid("url", "an sftp URL has no query: write ? in a file's name as %3F")
+        raise invalid("url", "an sftp URL cannot have a query: write ? in a file name as %3F")
     if url.raw_path in {"", "/"} or b"\0" in sftp_path(url):
-        raise invalid("url", "it names no file: sftp://USER@HOST/PATH does")
+        raise invalid("url", "the URL has no valid file path: use the form sftp://USER@HOST/PATH")
 
 
 def _is_host(host: str) -> bool:

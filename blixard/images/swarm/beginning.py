@@ -33,20 +33,20 @@ def receive_manifest(link: Link, order: FetchOrder) -> Manifest:
         if isinstance(part, m.Refuse):
             raise LinkBroken(part.said)
         if not isinstance(part, m.ManifestPart):
-            raise Wrong("it sent no manifest")
+            raise Wrong("the peer sent no manifest")
         packed += frame[1]
         if len(packed) > most:
-            raise Wrong(f"it sent a wrong manifest: longer than {most} bytes")
+            raise Wrong(f"the peer sent an invalid manifest: longer than {most} bytes")
         if len(packed) >= part.total_bytes:
             return _checked(packed, part.digest, order)
-    raise LinkBroken("it ended the connection before its manifest was here")
+    raise LinkBroken("the peer closed the connection before sending the complete manifest")
 
 
 def _checked(packed: bytearray, digest: str, order: FetchOrder) -> Manifest:
     try:
         manifest = unpack(bytes(packed), order.manifest_digest or digest, order.size_bytes)
     except BlixardError as error:
-        raise Wrong(f"it sent a wrong manifest: {error}") from error
+        raise Wrong(f"the peer sent an invalid manifest: {error}") from error
     if (manifest.sha256, manifest.size_bytes) != (order.sha256, order.size_bytes):
-        raise Wrong("it sent the manifest of another image")
+        raise Wrong("the peer sent the manifest of another image")
     return manifest

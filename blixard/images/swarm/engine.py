@@ -63,7 +63,11 @@ class Swarm:
         fetching = Fetching(self._root, self._node, self._dial, order)
         with self._lock:
             if self._closed or order.sha256 in self._fetching:
-                why = "the node is ending" if self._closed else "it is being fetched already"
+                why = (
+                    "the node is shutting down"
+                    if self._closed
+                    else "the image is already being fetched"
+                )
                 raise BlixardError(Code.CONFLICT, f"image {order.sha256}: {why}")
             self._fetching[order.sha256] = fetching
         try:

@@ -36,7 +36,7 @@ STALL_SECONDS = 15.0
 """A neighbour that leaves requests unanswered for this long is disconnected."""
 MANIFEST_SECONDS = 5.0
 """How long to wait for a holder's manifest before asking the other fetching nodes."""
-_SILENT = f"it sent nothing for {STALL_SECONDS:.0f} s"
+_SILENT = f"the peer sent nothing for {STALL_SECONDS:.0f} s"
 GIVE_UP_SECONDS = 60.0
 """The fetch fails if no neighbour offers any missing piece for this long."""
 
@@ -153,7 +153,7 @@ class Fetching:
         if self._is_opening or (self._work is not None and self._work.planner.has_hope):
             self._hoped_at = now
         if self._contacts.are_exhausted or now - self._hoped_at > GIVE_UP_SECONDS:
-            why = self._contacts.problems() or "no other node has all of it"
+            why = self._contacts.problems() or "no other node has the complete image"
             raise BlixardError(
                 Code.UNAVAILABLE, f"image {self.order.sha256} could not be fetched: {why}"
             )
@@ -228,7 +228,7 @@ class Fetching:
                 work.planner.join(node, time.monotonic(), is_far=is_far)
                 neighbour = self._neighbours[node] = Neighbour(link, work.intake.shared)
             self._take_all(work, node, neighbour)
-            problem = self._contacts.tried[node].problem or "it ended the connection"
+            problem = self._contacts.tried[node].problem or "the peer closed the connection"
         except LinkBroken as error:
             problem = self._left.get(node) or str(error)
         except Wrong as error:
@@ -333,7 +333,7 @@ class Fetching:
                     for peer in nodes:
                         self.heard_of(peer)
                 case m.ManifestPart():
-                    raise Wrong("it sent a manifest that was not asked for")
+                    raise Wrong("the peer sent an unrequested manifest")
             if news:
                 with self._changed:
                     work.planner.offered(node, set_of(news, work.intake.shared.pieces.count))

@@ -65,7 +65,7 @@ class Intake:
         :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full.
         """
         if not 0 <= message.piece < self.shared.pieces.count:
-            raise Wrong(f"it sent a piece {message.piece}, which there is not")
+            raise Wrong(f"the peer sent piece {message.piece}, which does not exist")
         start, new_bytes = 0, 0
         try:
             if isinstance(message, m.Patches):
@@ -73,14 +73,14 @@ class Intake:
                 body = memoryview(self.patched.chunks(chosen, message, body))
             runs = self.shared.runs(message.piece, message.chunks)
             if len(body) != (expected := sum(data_bytes for _, data_bytes in runs)):
-                raise Wrong(f"it sent {len(body)} bytes in the place of {expected}")
+                raise Wrong(f"the peer sent {len(body)} bytes instead of {expected}")
             for first, data_bytes in runs:
                 new_bytes += self.arriving.put(first, body[start : start + data_bytes])
                 start += data_bytes
         except WrongChunk as error:
-            raise Wrong(f"it sent wrong bytes: {error}") from error
+            raise Wrong(f"the peer sent corrupt data: {error}") from error
         except BadPatch as error:
-            raise Wrong(f"it sent a wrong patch: {error}") from error
+            raise Wrong(f"the peer sent an invalid patch: {error}") from error
         return new_bytes
 
     def saved(self, message: m.Give | m.Patches, wire_bytes: int) -> float:

@@ -184,7 +184,7 @@ def from_fetching(header: bytes) -> FromFetching:
     try:
         return _from_fetching.decode(header)
     except msgspec.MsgspecError as error:
-        raise LinkBroken(f"it said what makes no sense: {error}") from error
+        raise LinkBroken(f"the peer sent an invalid message: {error}") from error
 
 
 def from_serving(header: bytes) -> FromServing:
@@ -192,4 +192,4 @@ def from_serving(header: bytes) -> FromServing:
     try:
         return _from_serving.decode(header)
     except msgspec.MsgspecError as error:
-        raise LinkBroken(f"it said what makes no sense: {error}") from error
+        raise LinkBroken(f"the peer sent an invalid message: {error}") from error

@@ -50,9 +50,13 @@ class Patched:
         """
         expected = sum(map(self._manifest.length, chosen))
         if sum(part.length for part in message.parts) != expected:
-            raise BadPatch(f"it has not the {expected} bytes of {len(chosen)} chunks")
+            raise BadPatch(
+                f"the patch does not produce the {expected} bytes of {len(chosen)} chunks"
+            )
         if len(message.parts) > 3 * len(chosen) + expected // _LEAST_PART_BYTES:
-            raise BadPatch(f"it has {len(message.parts)} parts for {expected} bytes")
+            raise BadPatch(
+                f"the patch has too many parts ({len(message.parts)}) for {expected} bytes"
+            )
         self.is_used = True
         try:
             whole = self._joined(message, body)
@@ -79,7 +83,9 @@ class Patched:
 
     def _applied(self, part: m.Part, patch: memoryview, base: str) -> bytes:
         if not 0 <= part.content_bytes <= max(MOST_CLUSTER_BYTES, self._manifest.chunk_bytes):
-            raise BadPatch(f"it has a part of {part.content_bytes} bytes")
+            raise BadPatch(
+                f"the patch has a part with an invalid size of {part.content_bytes} bytes"
+            )
         content = apply_patch(patch, self._reference(base, part.references), part.content_bytes)
         return pack(content)[part.start : part.stop] if part.stop else content
 
@@ -88,7 +94,7 @@ class Patched:
         for chunk in chosen:
             stop = start + self._manifest.length(chunk)
             if not self._manifest.matches(chunk, view[start:stop]):
-                raise BadPatch(f"it gives another chunk than {chunk}")
+                raise BadPatch(f"the patched data does not match chunk {chunk}")
             start = stop
 
     def _reference(self, base: str, references: tuple[int, ...]) -> bytes:
@@ -98,7 +104,9 @@ class Patched:
         if len(references) > MOST_REFERENCES or not all(
             0 <= number < contents.count for number in references
         ):
-            raise BadPatch(f"it points to parts {references} of image {base}")
+            raise BadPatch(
+                f"the patch has invalid references to parts {references} of image {base}"
+            )
         try:
             return b"".join(map(contents.read, references))
         except OSError as error:
@@ -108,7 +116,9 @@ class Patched:
         with self._lock:
             if base not in self._opened:
                 if base not in self.alike:
-                    raise BadPatch(f"it points into image {base[:64]!r}, which was not offered")
+                    raise BadPatch(
+                        f"the patch refers to image {base[:64]!r}, which was not offered as a base"
+                    )
                 try:
                     with ExitStack() as on_failure:
                         stored = on_failure.enter_context(closing(open_stored(self._root, base)))
@@ -122,13 +132,13 @@ class Patched:
         """Raise LinkBroken if this node, not the peer, may have caused a patch to fail."""
         if self.packer and any(part.stop for part in message.parts):
             self.packer = 0
-            raise LinkBroken("what is in this image is packed otherwise on this node")
+            raise LinkBroken("this node compresses the image's clusters differently than the peer")
         if message.base in self._opened:
             contents = self._opened[message.base][1]
             for number in {number for part in message.parts for number in part.references}:
                 if 0 <= number < contents.count and not contents.is_sound(number):
-                    raise self._lost(message.base, f"part {number} may have another content now")
+                    raise self._lost(message.base, f"part {number} may have changed")
 
     def _lost(self, base: str, why: str) -> LinkBroken:
         self.alike = tuple(sha256 for sha256 in self.alike if sha256 != base)
-        return LinkBroken(f"image {base} on this node is of no use for patches: {why}")
+        return LinkBroken(f"image {base} on this node cannot be used as a patch base: {why}")

@@ -49,7 +49,7 @@ class Serving:
             self._reader, self._link.peer, begin.place, begin.places, self._wake
         ):
             self._introduce()
-            return refuse(self._link, "it gives to enough others just now")
+            return refuse(self._link, "the peer is already serving its maximum number of nodes")
         answering = threading.Thread(target=self._answer, name=f"serve-{self._link.peer}")
         answering.start()
         try:
@@ -70,7 +70,7 @@ class Serving:
                 self._shared.heard(self._reader, got)
                 with self._changed:
                     if len(self._asked) + len(self._urgent) > MOST_ASKED:
-                        raise LinkBroken("it asks for more and more")
+                        raise LinkBroken("the peer exceeded the limit of queued requests")
                     (self._urgent if message.urgent else self._asked).extend(message.pieces)
                     self._changed.notify()
             case m.Unask():
@@ -82,7 +82,7 @@ class Serving:
             case m.Alike():
                 self._patcher.heard(message)
             case m.Begin():
-                raise LinkBroken("it began twice")
+                raise LinkBroken("the peer sent Begin twice")
 
     def _wake(self) -> None:
         with self._changed:
@@ -102,7 +102,7 @@ class Serving:
         except LinkBroken:
             pass  # the receiving thread detects the broken link too
         except OSError as error:
-            refuse(self._link, f"its disk fails: {error}")
+            refuse(self._link, f"disk error on the peer: {error}")
         finally:
             self._link.close()
 
@@ -137,8 +137,8 @@ class Serving:
 
     def _give(self, piece: int, chunks: int, news: tuple[int, ...], buffer: memoryview) -> None:
         if not self._shared.has(piece) or not 0 < chunks < 1 << self._shared.pieces.per_piece:
-            refuse(self._link, f"piece {piece} is not here")
-            raise LinkBroken(f"it asked for piece {piece}, which it was not told of")
+            refuse(self._link, f"the peer does not have piece {piece}")
+            raise LinkBroken(f"the peer requested piece {piece}, which was not announced")
         length = self._shared.read(piece, chunks, buffer)
         self._patcher.judge(self._link.taken())
         patches = self._patcher.make(piece, chunks, buffer[:length], news)

@@ -126,7 +126,7 @@ class Shared:
         for run, data_bytes in self.runs(piece, chunks):
             view = buffer[length : length + data_bytes]
             if os.preadv(self._fd, [view], run * self.manifest.chunk_bytes) < data_bytes:
-                raise OSError(f"image {self.manifest.sha256} has become shorter")
+                raise OSError(f"image {self.manifest.sha256} was truncated")
             length += data_bytes
         return length
 

@@ -61,7 +61,9 @@ def decompressed(form: Form, pieces: Iterator[bytes]) -> Iterator[bytes]:
 
 def damaged(form: Form) -> BlixardError:
     """Return the error for a damaged or truncated file."""
-    return invalid("source", f"the {form.value} file is damaged or cut short: get it again")
+    return invalid(
+        "source", f"the {form.value} file is damaged or truncated: download or copy it again"
+    )
 
 
 def told_size(form: Form, read: Callable[[int, int], bytes], size: int) -> int:

@@ -18,7 +18,7 @@ from blixard.images.unpacker.decompressing import PIECE_BYTES, damaged, decompre
 from blixard.model import vm_archive
 from blixard.model.errors import invalid
 
-_BY_HAND = "unpack it, and import the .ova or .ovf file that is in it"
+_BY_HAND = "unpack it, and import the .ova or .ovf file that it contains"
 
 
 def write_tar(source: IO[bytes], form: Form, target: int, limit: int) -> None:

@@ -127,8 +127,9 @@ class Search:
             return self._found
         raise self._refusal or invalid(
             "source",
-            f"the archive holds no disk, but {_listed(self._names) or 'nothing'}; a raw disk is "
-            "known by its boot sector, or by a name that ends in .raw or .img",
+            "the archive contains no disk image; it contains "
+            f"{_listed(self._names) or 'nothing'}; a raw disk is recognised by its boot sector, "
+            "or by a name that ends in .raw or .img",
         )
 
     def _look(
@@ -154,7 +155,10 @@ class Search:
                 return
         if form in forms.COMPRESSED or form is Form.TAR:
             if len(layers) == LAYERS_MAX:
-                raise invalid("source", f"the file is packed more than {LAYERS_MAX} times over")
+                raise invalid(
+                    "source",
+                    f"the file has more than {LAYERS_MAX} nested compression or archive layers",
+                )
             if form is Form.TAR:
                 self._tar(content, (*layers, form))
                 for _ in content.pieces():  # read to the end to verify the outer layers' checksums
@@ -164,7 +168,11 @@ class Search:
                 self._look(inner, name, (*layers, form))
         elif form is Form.ZIP:
             if name is None:
-                raise invalid("source", f"a zip archive in {layers[-1]}: import the zip archive")
+                raise invalid(
+                    "source",
+                    f"the file is a zip archive inside {layers[-1]}: extract the zip archive and "
+                    "import it directly",
+                )
         elif name is None or form is not Form.RAW or _is_raw_disk(name, content.header):
             in_place = place if form in forms.CONVERTED else None
             self._take(content, Found(name or "", layers, in_place))
@@ -223,7 +231,9 @@ class Search:
                     with archive.open(member) as opened:
                         self._look(self._content(opened), member.filename, (Form.ZIP,))
         except NotImplementedError as error:  # Deflate64, which Windows uses for large files
-            message = f"the zip archive is packed by a method that is not read here: {forms.UNPACK}"
+            message = (
+                f"the zip archive uses a compression method that is not supported: {forms.UNPACK}"
+            )
             raise invalid("source", message) from error
         except (zipfile.BadZipFile, zlib.error, lzma.LZMAError, EOFError, ValueError) as error:
             raise damaged(Form.ZIP) from error
@@ -237,8 +247,8 @@ class Search:
         if len(self._names) > FILES_MAX:
             raise invalid(
                 "source",
-                f"the archive holds more than {FILES_MAX} files ({_listed(self._names)}): a tree "
-                "of files, as containers have it, is no disk",
+                f"the archive contains more than {FILES_MAX} files ({_listed(self._names)}): a "
+                "file tree, such as a container's root file system, is not a disk image",
             )
         return size > 0
 
@@ -257,8 +267,9 @@ def _is_raw_disk(name: str, header: bytes) -> bool:
 def _several(first: Found, other: Found) -> BlixardError:
     return invalid(
         "source",
-        f"the archive holds several disks ({_listed([first.name, other.name])}), and an image is "
-        "one: unpack it and import each, or make a VM of an OVA with `blixard vm import`",
+        f"the archive contains several disks ({_listed([first.name, other.name])}), but an image "
+        "is a single disk: unpack the archive and import each disk, or import an OVA as a VM "
+        "with `blixard vm import`",
     )
 
 

@@ -62,7 +62,7 @@ class Moved(BlixardError):
     """The VM has moved to `node`, where the backup must be taken."""
 
     def __init__(self, vm: VmRecord) -> None:
-        message = f"VM {vm.name} is on {vm.node} now: ask again"
+        message = f"VM {vm.name} has migrated to {vm.node}: try again"
         super().__init__(Code.UNAVAILABLE, message, retry_after=0.1)
         self.node = vm.node
 
@@ -95,11 +95,15 @@ async def take_backup(
         try:
             taken = await attempt(full=full)
         except Damaged as found:
-            _log.warning("a backup met damage and restarts as full", store=store, error=str(found))
+            _log.warning(
+                "backup found damaged data, restarting as a full backup",
+                store=store,
+                error=str(found),
+            )
             try:
                 taken = await attempt(full=True)
             except Damaged as error:
-                message = f"backup store {store} {error}: check its disks, and try again"
+                message = f"backup store {store} {error}: check the store's disks, and try again"
                 raise BlixardError(Code.FAILED_PRECONDITION, message, field="store") from error
     warnings = await _after_backup(ports, store, taken.backup)
     return Taken(replace(taken.backup, store=store), (*taken.warnings, *warnings))
@@ -116,7 +120,9 @@ async def _after_backup(ports: BackupPorts, store: str, backup: VmBackup) -> tup
         if waiting:  # the retired data may have been waiting for this backup to finish
             await stores.prune(store, tries=1)
     except BlixardError as error:
-        _log.warning("cannot tidy a backup store after a backup", store=store, error=str(error))
+        _log.warning(
+            "failed to clean up the backup store after a backup", store=store, error=str(error)
+        )
     return (damage_warning(backup.name, damaged),) if damaged else ()
 
 
@@ -156,7 +162,7 @@ class _Taking:
             self._since = last.checkpoint
         moment = await self._read_disks(await visit.run(lambda store: store.directory.id))
         if moment.vm.image_sha256 != image.sha256:
-            message = f"VM {vm.name} was restored while it was backed up: try again"
+            message = f"VM {vm.name} was restored during the backup: try again"
             raise BlixardError(Code.CONFLICT, message)
         backup = self._summary(moment, backup_id, schedule)
         backup = await visit.run(partial(self._publish, backup=backup, moment=moment, image=image))
@@ -164,7 +170,7 @@ class _Taking:
         return Taken(
             backup,
             tuple(
-                f"volume {name} is not in the backup: the guest does not have it yet"
+                f"volume {name} is not in the backup: the volume is not attached to the guest yet"
                 for name in sorted(left_out)
             )
             + ((self._freeze_problem,) if self._freeze_problem else ()),
@@ -181,7 +187,7 @@ class _Taking:
     def _record(self) -> VmRecord:
         vm = self._ports.state().vms.get(self._uuid)
         if vm is None or vm.deleting:
-            raise BlixardError(Code.NOT_FOUND, "the VM was deleted before its backup was whole")
+            raise BlixardError(Code.NOT_FOUND, "the VM was deleted before its backup completed")
         if vm.node != self._ports.node:
             raise Moved(vm)
         return vm
@@ -216,8 +222,8 @@ class _Taking:
         if copy.sha256.hexdigest() != vm.image_sha256:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"image {vm.image} is damaged on {vm.node}, and no backup with it could be "
-                f"restored: say 'blixard image verify {vm.image}'",
+                f"image {vm.image} is damaged on {vm.node}, so a backup that includes it could "
+                f"not be restored: run 'blixard image verify {vm.image}'",
             )
         return Content(copy.size_bytes, copy.lists)
 
@@ -237,7 +243,7 @@ class _Taking:
                     moment = await self._read(reading)
                 if moment is not None:
                     return moment
-                why = "its guest writes faster than the store takes it in"
+                why = "the guest writes faster than the backup store can accept the data"
             except BlixardError as error:
                 now = self._record()
                 changed = now.moving is not UNSET or now.restoring is not UNSET
@@ -248,7 +254,9 @@ class _Taking:
             left = self._owed_bytes()
             setbacks += previous_left is not None and left >= previous_left
             previous_left = left
-        message = f"the backup of VM {self._record().name} had to give way too often to end: {why}"
+        message = (
+            f"the backup of VM {self._record().name} was interrupted too often to complete: {why}"
+        )
         raise BlixardError(Code.FAILED_PRECONDITION, message)
 
     async def _read(self, reading: Reading) -> _Moment | None:

@@ -118,6 +118,6 @@ def _check(limits: BackupAmounts, used: BackupAmounts, new: VmBackup) -> None:
             raise QuotaExceededError(
                 Code.RESOURCE_EXHAUSTED,
                 f"quota {name} of tenant {new.tenant} is {limit}: {have} used in store "
-                f"{new.store}, {more} more asked. Delete backups, or have the quota raised",
+                f"{new.store}, {more} more requested. Delete backups, or ask for a higher quota",
                 field="name",
             )

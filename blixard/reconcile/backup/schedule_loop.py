@@ -46,8 +46,10 @@ def _defects_told() -> Iterator[None]:
     except BlixardError:
         raise
     except Exception as error:
-        _log.exception("a scheduled backup met a defect")
-        raise BlixardError(Code.INTERNAL, "a defect: the daemon's log says more") from error
+        _log.exception("unexpected error in scheduled backup")
+        raise BlixardError(
+            Code.INTERNAL, "internal error: see the daemon's log for details"
+        ) from error
 
 
 class ScheduleLoop:
@@ -161,9 +163,11 @@ class ScheduleLoop:
         if exists:
             await self._end(run, backup, await self._pruned(schedule, run.uuid))
         elif run.node == self._ports.node:
-            await self._end(run, "", f"blixardd on {run.node} was stopped or cut off meanwhile")
+            await self._end(
+                run, "", f"blixardd on {run.node} was stopped or disconnected during the backup"
+            )
         else:
-            await self._end(run, "", f"the VM left {run.node} meanwhile")
+            await self._end(run, "", f"the VM left {run.node} during the backup")
 
     async def _pruned(self, schedule: ScheduleRecord, uuid: str) -> str:
         """Remove expired backups. Return an error message, or '' on success."""
@@ -171,16 +175,16 @@ class ScheduleLoop:
             with _defects_told():
                 await self._backups.prune(schedule.name, uuid)
         except BlixardError as error:
-            return f"when older backups were to be removed: {error.message}"
+            return f"failed to prune older backups: {error.message}"
         return ""
 
     async def _end(self, run: RunRecord, backup: str, *messages: str) -> None:
         message = "; ".join(filter(None, messages))[:MESSAGE_MAX]
         about = {"schedule": run.schedule, "vm": run.uuid, "message": message}
         if backup:
-            _log.info("a scheduled backup is taken", backup=backup, **about)
+            _log.info("scheduled backup completed", backup=backup, **about)
         else:
-            _log.warning("a scheduled backup failed", **about)
+            _log.warning("scheduled backup failed", **about)
         await self._told(
             EndRun(
                 schedule=run.schedule,
@@ -196,6 +200,6 @@ class ScheduleLoop:
         try:
             return (await self._ports.propose(body)).code is None
         except BlixardError as error:
-            _log.info("cannot tell the cluster of a scheduled backup", error=str(error))
+            _log.info("failed to record scheduled backup in the cluster state", error=str(error))
             await asyncio.sleep(AGAIN_SECONDS)
             return False

@@ -133,7 +133,7 @@ def deletion(vm: VmRecord, store: str, backups: Sequence[VmBackup]) -> NoteVmBac
 
 def told(hindrance: str, schedule: ScheduleRecord) -> str:
     """Return why not all space was freed. Tenants get no details, which may name other tenants."""
-    return "not all room could be freed" if schedule.tenant else hindrance
+    return "some space could not be freed" if schedule.tenant else hindrance
 
 
 def _wholeness(store: Store, backups: Sequence[VmBackup]) -> dict[str, bool]:

@@ -91,9 +91,9 @@ class ClockLoop:
         if trouble != self._said:
             self._said = trouble
             if trouble:
-                _log.error("this host's clock is wrong", why=trouble)
+                _log.error("clock skew detected on this host", why=trouble)
             else:
-                _log.info("this host's clock is right again")
+                _log.info("clock skew resolved on this host")
         if trouble:
             await self._hand_over(ports.membership.standing())
 
@@ -120,6 +120,6 @@ class ClockLoop:
         ]
         if successors:
             _, successor = max(successors)
-            _log.warning("hands leadership over, since this host's clock is wrong", to=successor)
+            _log.warning("transferring leadership because of clock skew", to=successor)
             with suppress(BlixardError):
                 await self._ports.membership.transfer(successor)

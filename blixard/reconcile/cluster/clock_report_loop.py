@@ -66,4 +66,4 @@ class ClockReportLoop:
                 try:
                     await self._propose(report)
                 except BlixardError as error:
-                    _log.info("cannot report this host's clock", error=str(error))
+                    _log.info("failed to report this host's clock status", error=str(error))

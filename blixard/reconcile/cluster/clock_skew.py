@@ -112,9 +112,9 @@ class Clocks:
             return ""
         return (
             f"the clock of {self._node} is {roughly(abs(behind) / 1000)} "
-            f"{'behind' if behind > 0 else 'ahead of'} those of most voters: set it right there, "
-            "with timedatectl set-ntp true or chronyc makestep. Until then this node takes no "
-            "changes, and others do"
+            f"{'behind' if behind > 0 else 'ahead of'} a quorum of voters: correct the clock on "
+            "that host with timedatectl set-ntp true or chronyc makestep. Until then this node "
+            "rejects changes; the other nodes still accept them"
         )
 
     def now_ms(self) -> int:

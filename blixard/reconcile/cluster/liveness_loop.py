@@ -89,7 +89,7 @@ class SilenceLoop:
                 try:
                     await self._look()
                 except BlixardError as error:
-                    _log.info("cannot note which nodes answer", error=str(error))
+                    _log.info("failed to record node liveness", error=str(error))
                 await asyncio.sleep(LOOK_SECONDS)
 
     async def _look(self) -> None:
@@ -106,7 +106,7 @@ class SilenceLoop:
         now = asyncio.get_running_loop().time()
         for note in due(ports.state(), ports.node, self._unheard, heard, now):
             _log.warning(
-                "a node does not answer" if note.silent else "a node is back", node=note.node
+                "node is unreachable" if note.silent else "node is reachable again", node=note.node
             )
             await ports.propose(note)
 

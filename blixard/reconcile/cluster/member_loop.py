@@ -142,7 +142,9 @@ class MemberLoop:
         for number, address in self._ports.strays().items():
             member = self._ports.state().member_of(number)
             if member is not None:
-                _log.info("says where another member is", name=member.name, address=address)
+                _log.info(
+                    "reporting the new address of another node", name=member.name, address=address
+                )
                 await self._ports.propose(ChangeMember(name=member.name, address=address))
 
     def _founder(self, number: int) -> MemberRecord:
@@ -152,12 +154,12 @@ class MemberLoop:
 
     async def _take(self, step: ConfChange | HandOver) -> None:
         if isinstance(step, HandOver):
-            _log.info("hands leadership over, since this node is to have no vote", to=step.to)
+            _log.info("transferring leadership before this node is demoted", to=step.to)
             await self._ports.membership.transfer(step.to)
             return
         configuration = await self._ports.membership.change(step)
         _log.info(
-            "changed the members of the log",
+            "changed the Raft configuration",
             voters=configuration.voters,
             learners=configuration.learners,
         )
@@ -165,7 +167,7 @@ class MemberLoop:
     def _say(self, reason: str) -> None:
         """Log once why a membership change is waiting."""
         if reason and reason != self._said:
-            _log.info("a change of the members waits", reason=reason)
+            _log.info("membership change is waiting", reason=reason)
         self._said = reason
 
 
@@ -173,8 +175,8 @@ def _tell_of_limits(state: ClusterState) -> None:
     """Log the capacity limits that an upgrade has introduced."""
     rules = state.placement_rules
     _log.info(
-        "nodes have a capacity from now on: VMs that do not fit get a warning, and are refused "
-        "once 'blixard cluster placement' has set a limit",
+        "node capacity is now checked: a VM that does not fit causes a warning, and is refused "
+        "once a limit is set with 'blixard cluster placement'",
         memory_per_mille=rules.memory_per_mille,
         cpus_per_mille=rules.cpus_per_mille,
     )

@@ -67,7 +67,7 @@ def next_step(roles: Roles, standing: Standing, following: Mapping[int, Followin
     if not roles:
         return None
     if configuration.voters_outgoing:
-        return Waiting("another change of the members is under way")
+        return Waiting("another membership change is in progress")
     waiting = None
     for step in _steps(roles, standing, following):
         if not isinstance(step, Waiting):
@@ -92,7 +92,7 @@ def _steps(roles: Roles, standing: Standing, following: Mapping[int, Following])
             yield _change(ConfChangeOp.REMOVE, node)
         elif node in agents:
             # The node must first learn from the log that it is an agent. It then stops answering.
-            busy = Waiting("a new agent still holds the log")
+            busy = Waiting("a new agent is still replicating the Raft log")
             yield busy if node in answering else _change(ConfChangeOp.REMOVE, node)
         elif roles[node] is MemberRole.VOTER:
             yield _vote_for(node, standing.commit, following.get(node))
@@ -108,14 +108,14 @@ def why_undecided(voters: Collection[int], answering: Collection[int]) -> str:
     unreachable = [voter for voter in voters if voter not in answering]
     if len(voters) - len(unreachable) > len(voters) // 2:
         return ""
-    return f"{len(unreachable)} of the {len(voters)} voters that are left do not answer"
+    return f"{len(unreachable)} of the {len(voters)} remaining voters are unreachable"
 
 
 def _vote_for(node: int, commit: int, seen: Following | None) -> Step:
     if seen is None or not seen.active or not seen.matched:  # A newly added node counts as active.
-        return Waiting("a new voter has not answered yet")
+        return Waiting("a new voter has not responded yet")
     if seen.matched + CAUGHT_UP_ENTRIES < commit:
-        return Waiting(f"a new voter has {seen.matched} of {commit} entries")
+        return Waiting(f"a new voter has replicated {seen.matched} of {commit} log entries")
     return _change(ConfChangeOp.ADD_VOTER, node)
 
 
@@ -133,7 +133,7 @@ def _hand_over(successors: list[int], following: Mapping[int, Following]) -> Ste
     known = {node: following[node] for node in successors if node in following}
     ready = [node for node, seen in known.items() if seen.active]
     if not ready:
-        return Waiting("no other voter can lead")
+        return Waiting("no other voter can take over as leader")
     return HandOver(max(ready, key=lambda node: (known[node].matched, -node)))
 
 

@@ -82,7 +82,7 @@ class DeadlineLoop:
         try:
             outcome = await self._ports.propose(command)
         except BlixardError as error:
-            _log.info("cannot expire a migration", operation=command.id, error=str(error))
+            _log.info("failed to expire migration", operation=command.id, error=str(error))
             return
         if outcome.code is None:
-            _log.warning("missed a deadline", operation=command.id, why=command.reason)
+            _log.warning("migration missed a deadline", operation=command.id, why=command.reason)

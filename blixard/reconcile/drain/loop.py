@@ -94,7 +94,7 @@ class PlanLoop:
                     if not await self._go_on():
                         return
                 except BlixardError as error:
-                    _log.info("cannot go on with an operation", error=str(error))
+                    _log.info("failed to advance batch operation", error=str(error))
                     await asyncio.sleep(RETRY_SECONDS)
 
     async def _go_on(self) -> bool:
@@ -149,7 +149,9 @@ class PlanLoop:
                 self._refused.clear()  # Capacity may have been freed.
             outcome = await ports.propose(body)
             if outcome.code is not None:
-                _log.info("an operation went on meanwhile", id=operation.id, reason=outcome.message)
+                _log.info(
+                    "batch operation step superseded", id=operation.id, reason=outcome.message
+                )
                 # Back off: a refused command is a log entry too.
                 await asyncio.sleep(RETRY_SECONDS)
         return body is not None
@@ -163,7 +165,7 @@ class PlanLoop:
         outcome = await self._ports.propose(replace(body, operation=migration))
         if outcome.code is not None:
             _log.info(
-                "a move cannot begin",
+                "failed to begin migration",
                 vm=migration.name,
                 to=migration.target,
                 reason=outcome.message,

@@ -106,7 +106,7 @@ def _until_empty(
     if why:
         end = _End(_S.FAILED, f"guests are still on {drain.source}: {which}; {why}")
         return _winding_up(state, drain, end, now)
-    message = f"waits until no guest is on {drain.source}: {which}"
+    message = f"waiting for guests to leave {drain.source}: {which}"
     return Turn(
         _told(drain, f"{message}; {unreachable}" if unreachable else message),
         stuck=bool(unreachable),
@@ -162,10 +162,10 @@ def _beginning(state: ClusterState, operation: OperationRecord, now: Now) -> Tur
         return Turn(_told(operation, _on_the_way(state, running)), stuck=stuck)
     passing = [why.reason for why in blocked.values() if why.passes]
     if passing:
-        return Turn(_told(operation, f"waits: {passing[0]}"))
+        return Turn(_told(operation, f"waiting: {passing[0]}"))
     if now.stuck_seconds < PATIENCE_SECONDS:
         first = next(iter(blocked.values()))
-        return Turn(_told(operation, f"waits: {first.reason}"), stuck=True)
+        return Turn(_told(operation, f"waiting: {first.reason}"), stuck=True)
     left = {
         place: given_up(state, operation, steps[place], why.reason)
         for place, why in blocked.items()
@@ -209,11 +209,13 @@ def _why_over(operation: OperationRecord, now: Now, *, done: bool) -> _End | Non
     """
     assert operation.plan is not UNSET
     if operation.cancel is not UNSET:
-        return _End(_S.CANCELLED, "cancelled by order")
+        return _End(_S.CANCELLED, "cancelled on request")
     failed = [step for step in operation.plan.steps if step.state is StepState.FAILED]
-    which = _listed((f"VM {step.name} is still there: {step.reason}" for step in failed), "; ")
+    which = _listed(
+        (f"VM {step.name} is still on the node: {step.reason}" for step in failed), "; "
+    )
     if not done and operation.plan.deadline_age_ms and now.age_ms >= operation.plan.deadline_age_ms:
-        late = "it was not over by its deadline"
+        late = "the operation did not finish by its deadline"
         return _End(_S.FAILED, "; ".join(filter(None, (late, which))))
     if failed and operation.kind is OperationKind.DRAIN_NODE:
         return _End(_S.FAILED, which, stops=False)
@@ -248,8 +250,8 @@ def _winding_up(state: ClusterState, operation: OperationRecord, end: _End, now:
     reason = end.reason
     if end.state is _S.FAILED and operation.kind is OperationKind.DRAIN_NODE:
         reason += (
-            f"; {operation.source} stays cordoned: 'blixard node uncordon {operation.source}' "
-            "has it take VMs again"
+            f"; {operation.source} stays cordoned: run 'blixard node uncordon {operation.source}' "
+            "to allow VMs on it again"
         )
     return Turn(_told(operation, reason, state=end.state))
 
@@ -257,8 +259,8 @@ def _winding_up(state: ClusterState, operation: OperationRecord, end: _End, now:
 def _unfinished(step: StepRecord) -> str:
     """Return why a step has not finished although its VM's node is reachable."""
     if step.moves:
-        return f"its move to {step.target} (operation {step.operation}) has not ended yet"
-    return "its order was not carried out yet"
+        return f"the migration to {step.target} (operation {step.operation}) has not finished yet"
+    return "the power request has not been carried out yet"
 
 
 def _told(
@@ -281,11 +283,11 @@ def _told(
 
 def _on_the_way(state: ClusterState, running: Iterable[StepRecord]) -> str:
     """Describe the running steps and their obstacles."""
-    words = {PlannedWay.SHUT_DOWN: "shuts {0.name} down", PlannedWay.START: "starts {0.name}"}
+    words = {PlannedWay.SHUT_DOWN: "shutting down {0.name}", PlannedWay.START: "starting {0.name}"}
     parts = []
     for step in running:
         lost = f" ({why})" if (why := why_lost(state, step)) else ""
-        parts.append(words.get(step.way, "moves {0.name} to {0.target}").format(step) + lost)
+        parts.append(words.get(step.way, "migrating {0.name} to {0.target}").format(step) + lost)
     return _listed(parts)
 
 
@@ -296,16 +298,16 @@ def _result(state: ClusterState, operation: OperationRecord) -> str:
     stopped = () if cordon is None or cordon.stopped is UNSET else cordon.stopped
     steps = operation.plan.steps
     if not steps:
-        return "no VM had to move"
+        return "no VM needed to migrate"
     moved = sum(step.moves and step.state is StepState.DONE and bool(step.target) for step in steps)
-    parts = [f"{moved} VMs moved" if moved != 1 else "1 VM moved"]
+    parts = [f"{moved} VMs migrated" if moved != 1 else "1 VM migrated"]
     for step in steps:
         if step.state is StepState.FAILED:
-            parts.append(f"{step.name} stays where it is: {step.reason}")
+            parts.append(f"{step.name} was not migrated: {step.reason}")
         elif step.vm in stopped:
-            parts.append(f"{step.name} is off until {operation.source} takes VMs again")
+            parts.append(f"{step.name} is stopped until {operation.source} is uncordoned")
         elif step.way is PlannedWay.LEAVE:
-            parts.append(f"{step.name} stays on")
+            parts.append(f"{step.name} keeps running on the node")
     return "; ".join(parts)
 
 

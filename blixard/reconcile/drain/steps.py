@@ -104,16 +104,16 @@ def followed(state: ClusterState, operation: OperationRecord, step: StepRecord) 
     if step.state is not StepState.WAITING:
         return step
     if vm is None or vm.deleting:
-        return replace(step, state=StepState.DONE, reason="it is deleted")
+        return replace(step, state=StepState.DONE, reason="the VM was deleted")
     if step.way is PlannedWay.LEAVE:
         return replace(step, state=StepState.DONE)
     if _is_there(operation, step, vm):
         return replace(step, state=StepState.DONE, target=vm.node)
     if step.way is PlannedWay.START and is_on(vm):
-        return replace(step, state=StepState.DONE, reason="it is on")
+        return replace(step, state=StepState.DONE, reason="the VM is running")
     drained = operation.kind is OperationKind.DRAIN_NODE and step.way is not PlannedWay.OFFLINE
     if drained and not is_on(vm) and vm.settled:
-        return replace(step, state=StepState.DONE, target="", reason="it is off")
+        return replace(step, state=StepState.DONE, target="", reason="the VM is stopped")
     return step
 
 
@@ -138,7 +138,7 @@ def _moved(state: ClusterState, operation: OperationRecord, step: StepRecord) ->
         return replace(step, state=StepState.DONE)
     if migration.state is OperationState.CANCELLED:
         if operation.cancel is UNSET and migration.cancel is not UNSET:
-            return replace(step, state=StepState.FAILED, reason="its move was cancelled")
+            return replace(step, state=StepState.FAILED, reason="the VM's migration was cancelled")
         return again  # Cancelled by a request for the VM, which takes priority.
     attempts = (step.attempts or 0) + 1
     tried = replace(again, attempts=attempts, reason=migration.message)
@@ -150,12 +150,12 @@ def _ordered(
 ) -> StepRecord:
     """Return the updated step for a VM that was told to stop or start."""
     if vm is None or vm.deleting:
-        return replace(step, state=StepState.DONE, reason="it is deleted")
+        return replace(step, state=StepState.DONE, reason="the VM was deleted")
     if not vm.settled:
         return step
     if is_on(vm) is (step.way is PlannedWay.START):
         return replace(step, state=StepState.DONE)
-    why = vm.report.message or f"it is {vm.state.value}"
+    why = vm.report.message or f"the VM is {vm.state.value}"
     return replace(step, state=StepState.FAILED, reason=why)
 
 
@@ -216,7 +216,10 @@ def stragglers(state: ClusterState, operation: OperationRecord) -> list[StepReco
     new = [StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE) for vm in found]
     if not state.policies:
         return new
-    why = "it came after the plan was made, and policies judge each VM's move: drain the node again"
+    why = (
+        "the VM arrived after the drain was planned, and policies must authorize each migration: "
+        "drain the node again"
+    )
     return [replace(step, state=StepState.FAILED, reason=why) for step in new]
 
 
@@ -267,9 +270,13 @@ def _move(
     has failed.
     """
     if caps.cluster and others.total >= caps.cluster:
-        return Blocked(f"{others.total} VMs are on their way in the cluster", passes=True)
+        return Blocked(
+            f"{others.total} migrations are already in progress in the cluster", passes=True
+        )
     if caps.node and others.leaving[vm.node] >= caps.node:
-        return Blocked(f"VM {vm.name} waits for others that leave {vm.node}", passes=True)
+        return Blocked(
+            f"VM {vm.name} is queued behind other migrations from {vm.node}", passes=True
+        )
     coming = others.coming.items()
     full = frozenset(node for node, count in coming if caps.node and count >= caps.node)
     barred = frozenset(step.barred or ())
@@ -282,7 +289,9 @@ def _move(
     )
     if operation.kind is not OperationKind.DRAIN_NODE:
         if step.target in full:
-            return Blocked(f"VM {vm.name} waits for its turn on {step.target}", passes=True)
+            return Blocked(
+                f"VM {vm.name} is queued behind other migrations to {step.target}", passes=True
+            )
         return _planned(state, request)
     failed = _failed_at(state, operation, vm) if step.attempts else frozenset[str]()
     if step.target and step.target not in full | failed:
@@ -296,7 +305,9 @@ def _move(
     found = _planned(state, dataclasses.replace(request, target="", barred=barred))
     if isinstance(found, Blocked):
         return found
-    return Blocked(f"VM {vm.name} waits for its turn on {found.operation.target}", passes=True)
+    return Blocked(
+        f"VM {vm.name} is queued behind other migrations to {found.operation.target}", passes=True
+    )
 
 
 def _planned(state: ClusterState, wish: Move) -> c.BeginMigration | Blocked:

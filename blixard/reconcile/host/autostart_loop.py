@@ -80,7 +80,7 @@ class BootLoop:
         boot = noted(known, self._boot_id, self._vms().values())
         if boot.due and boot != known:
             waits = why_cordoned(self._ports.state(), self._ports.node) or "nothing"
-            _log.info("the host has booted: VMs start again", vms=len(boot.due), waits_for=waits)
+            _log.info("host has booted, autostarting VMs", vms=len(boot.due), waits_for=waits)
         await self._keep(boot, known)
         changes = await self._changes()
         boot, wait = await self._go_on(boot)  # Before any worker reports the VMs as off.
@@ -110,7 +110,7 @@ class BootLoop:
                 if error.code is not Code.UNAVAILABLE:
                     raise
                 if not warned:
-                    _log.warning("VMs wait until most voters are up", error=str(error))
+                    _log.warning("waiting for quorum before starting VMs", error=str(error))
                 warned = True
                 await asyncio.sleep(RETRY_SECONDS)
             else:
@@ -134,7 +134,7 @@ class BootLoop:
         try:
             left = await self._ordered(still_due(boot, self._vms(boot.due)))
         except BlixardError as error:
-            _log.warning("cannot start VMs after the boot yet", error=str(error))
+            _log.warning("failed to autostart VMs, retrying", error=str(error))
             return boot, RETRY_SECONDS
         turn = next_turn(left, self._vms(left.due).values(), self._since, self._now())
         left = without(left, {vm.uuid for vm in turn.vms})
@@ -182,7 +182,7 @@ class BootLoop:
         now = self._ports.state().vms.get(vm.uuid, vm)
         if outcome.code in {None, Code.CONFLICT} or self._has_to_wait(now):
             return False
-        _log.warning("a VM cannot start after the boot", vm=vm.name, reason=outcome.message)
+        _log.warning("failed to autostart VM", vm=vm.name, reason=outcome.message)
         return True
 
     async def _keep(self, boot: Boot, known: Boot | None) -> None:
@@ -191,7 +191,9 @@ class BootLoop:
         try:
             await in_thread(lambda: write_private(self._note, msgspec.json.encode(boot)))
         except OSError as error:  # For example a full disk. The due VMs are still known in memory.
-            _log.error("cannot note which VMs are to start", path=str(self._note), error=str(error))
+            _log.error(
+                "failed to write the autostart record", path=str(self._note), error=str(error)
+            )
 
     def _read(self) -> Boot | None:
         try:
@@ -199,5 +201,7 @@ class BootLoop:
         except FileNotFoundError:
             return None
         except (OSError, msgspec.MsgspecError) as error:
-            _log.error("cannot tell which VMs were on", path=str(self._note), error=str(error))
+            _log.error(
+                "failed to read the autostart record", path=str(self._note), error=str(error)
+            )
             return None

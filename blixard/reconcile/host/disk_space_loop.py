@@ -123,7 +123,7 @@ class RoomLoop:
             try:
                 await self._look()
             except (BlixardError, OSError) as error:
-                _log.info("cannot tell how much of the disk is free", error=str(error))
+                _log.info("failed to report free disk space", error=str(error))
             await asyncio.sleep(LEAST_SECONDS)
             with suppress(TimeoutError):
                 async with asyncio.timeout(LOOK_SECONDS - LEAST_SECONDS):

@@ -50,7 +50,7 @@ def offer(vms: Iterable[VmRecord], subnet: str, *, beyond_loopback: bool) -> Off
                     why = f"vm.forward_beyond_loopback is false on node {vm.node}"
                     found.closed.append((vm.uuid, forward, why))
                 elif not here:
-                    found.closed.append((vm.uuid, forward, "its interface has no address yet"))
+                    found.closed.append((vm.uuid, forward, "the interface has no address yet"))
                 else:
                     found.routes.append(Route(vm.uuid, forward, address))
     return found

@@ -108,7 +108,7 @@ class NatLoop:
                 failed = False
             except BlixardError as error:
                 if not failed:
-                    _log.warning("cannot name the guests on nat", error=str(error))
+                    _log.warning("failed to update DNS names on network nat", error=str(error))
                 failed = True
 
 

@@ -44,7 +44,7 @@ class LoneStarts:
     def start(self) -> None:
         """Start proposing the recorded starts. The consensus engine must have started."""
         self._noted.set()
-        self._task = spawn(self._run(), name="lone starts", on_failure=self._on_failure)
+        self._task = spawn(self._run(), name="starts without quorum", on_failure=self._on_failure)
 
     async def close(self) -> None:
         """Stop. The daemon's next start continues from the file."""
@@ -69,7 +69,7 @@ class LoneStarts:
                 if not had_permit:
                     self._ports.permits.withdraw(vm.uuid)
                 raise
-        _log.warning("a VM was started without the cluster", vm=vm.name, subject=said)
+        _log.warning("started VM without quorum", vm=vm.name, subject=said)
         self._noted.set()
 
     async def _run(self) -> None:
@@ -97,7 +97,8 @@ class LoneStarts:
         outcome = await self._ports.propose(note)
         if outcome.code is Code.PERMISSION_DENIED:
             _log.error(
-                "a VM that was started here alone belongs to another node: two copies may run",
+                "possible split brain: a VM that was started here without quorum belongs to "
+                "another node",
                 uuid=note.uuid,
                 reason=outcome.message,
             )
@@ -108,9 +109,9 @@ class LoneStarts:
         except FileNotFoundError:
             return ()
         except (OSError, msgspec.MsgspecError) as error:
-            _log.error("cannot read which VMs were started alone", error=str(error))
+            _log.error("failed to read the record of starts without quorum", error=str(error))
             return ()
 
     async def _write(self, notes: tuple[NoteGuestAccess, ...]) -> None:
-        with file_errors("cannot note which VMs are started alone"):
+        with file_errors("cannot record the start without quorum"):
             await in_thread(lambda: write_private(self._note, msgspec.json.encode(notes)))

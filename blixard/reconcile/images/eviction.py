@@ -148,11 +148,11 @@ def _outlived(state: ClusterState, records: list[ImageRecord], used_ms: int) -> 
     rules = state.image_rules
     days = (state.clock_ms - used_ms) // DAY_MS
     if rules.unused_days and days >= rules.unused_days:
-        return f"no VM was started from it for {days} days"
+        return f"no VM was started from the image for {days} days"
     if not rules.versions:
         return ""
     newer = min(_newer_versions(state, image) for image in records)
-    return f"{newer} newer versions are there" if newer >= rules.versions else ""
+    return f"{newer} newer versions exist" if newer >= rules.versions else ""
 
 
 def _newer_versions(state: ClusterState, image: ImageRecord) -> int:

@@ -93,7 +93,7 @@ class ImageLoop:
             try:
                 await self._look()
             except BlixardError as error:
-                _log.warning("cannot look after the images", error=str(error))
+                _log.warning("failed to reconcile image replicas", error=str(error))
 
     async def _look(self) -> None:
         """Record unlisted replicas, evict unneeded replicas, and fetch wanted replicas."""
@@ -159,7 +159,7 @@ class ImageLoop:
         busy = want.priority is not Priority.BOOT and len(self._fetching) >= AT_ONCE
         if busy or want.sha256 in self._fetching or not self._patience.may(want.sha256):
             return
-        _log.info("an image is to be here", sha256=want.sha256, reason=want.reason)
+        _log.info("image replica is needed on this node", sha256=want.sha256, reason=want.reason)
         work = self._try(want.sha256, partial(self._bring, want.sha256, want.priority))
         task = spawn(work, name=f"image {want.sha256[:12]}", on_failure=self._on_failure)
         self._fetching[want.sha256] = task
@@ -173,7 +173,7 @@ class ImageLoop:
         await self._copies.bring(sha256, priority)
 
     async def _give_up(self, drop: Drop) -> None:
-        _log.info("a copy of an image may go", sha256=drop.sha256, reason=drop.reason)
+        _log.info("evicting image replica", sha256=drop.sha256, reason=drop.reason)
         await self._copies.give_up(drop.sha256)
 
     async def _try(self, sha256: str, work: Callable[[], Awaitable[None]]) -> None:
@@ -186,7 +186,7 @@ class ImageLoop:
         except BlixardError as error:
             hopeless = sha256 in self._fetching and error.code is Code.FAILED_PRECONDITION
             self._patience.failed(sha256, for_good=hopeless)
-            _log.warning("an image stays as it is", sha256=sha256, error=str(error))
+            _log.warning("failed to update image replica", sha256=sha256, error=str(error))
 
 
 class _Patience:

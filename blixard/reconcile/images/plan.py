@@ -65,12 +65,18 @@ def wants(
         reason: tuple[Priority, str] | None = None
         if any(node in image.damaged_on for image in records):
             # If the node never had a replica, the VM's worker fetches the image.
-            reason = Priority.REPLICA, "the copy here is damaged or gone"
+            reason = Priority.REPLICA, "the local replica is damaged or missing"
             if (user := users_on(state, node).get(sha256)) is not None:
                 vm_name = user_named(state, user)
-                reason = Priority.BOOT, f"{vm_name} needs it, and the copy here is damaged or gone"
+                reason = (
+                    Priority.BOOT,
+                    f"{vm_name} needs the image, and the local replica is damaged or missing",
+                )
         if reason is None and sha256 in held:
-            reason = Priority.REPLICA, f"the copy of {user_named(state, held[sha256])} needs it"
+            reason = (
+                Priority.REPLICA,
+                f"the replica of {user_named(state, held[sha256])} needs the image",
+            )
         reason = reason or asked_for(records, here)
         reason = reason or _copy_due(state, records, here, waited.get(sha256, 0))
         if reason is None and sha256 in guesses:
@@ -113,8 +119,8 @@ def predicted(state: ClusterState, node: str) -> dict[str, str]:
             continue
         if (image := state.newest_image(launch.image)) is not None:
             found[image.sha256] = (
-                f"predicted: {launch.count} VMs were started from {launch.image} here, "
-                f"the last one {_ago(ago_ms)}"
+                f"predicted: {launch.count} VMs were started from {launch.image} on this node, "
+                f"most recently {_ago(ago_ms)}"
             )
     return found
 
@@ -155,7 +161,7 @@ def _copy_due(
     if here.name not in islice(_by_spread(state, records), turns):
         return None
     have = len(sources(records))
-    return Priority.REPLICA, f"{have} of {wanted_replicas(state, records)} copies are there"
+    return Priority.REPLICA, f"{have} of {wanted_replicas(state, records)} replicas exist"
 
 
 def _settled(state: ClusterState, records: list[ImageRecord]) -> frozenset[str]:

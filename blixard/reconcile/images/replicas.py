@@ -110,7 +110,7 @@ class ImageCopies:
             return
         # Unless it was dropped meanwhile.
         if node in sources(names_of(self._ports.state(), sha256)):
-            _log.error("the copy of an image is damaged or gone", sha256=sha256)
+            _log.error("image replica is damaged or missing", sha256=sha256)
             await self._ports.propose(ReportImage(sha256=sha256, node=node, damaged=True))
 
     async def restore(self, sha256: str, told: Told) -> None:
@@ -131,7 +131,7 @@ class ImageCopies:
         """
         async with AsyncExitStack() as stack:
             await self._run(s.give_up(self._ports.node, sha256), stack, _unheard)
-        _log.info("removed a copy of an image", sha256=sha256)
+        _log.info("removed image replica", sha256=sha256)
 
     async def _run(
         self, steps: Generator[s.Step, Any, object], stack: AsyncExitStack, told: Told
@@ -195,11 +195,13 @@ class ImageCopies:
                 return await self._ports.propose(body)
         except TimeoutError as error:
             # If the drop is committed anyway, the next scan of the store records the replica again.
-            raise BlixardError(Code.UNAVAILABLE, "the cluster cannot decide now") from error
+            raise BlixardError(
+                Code.UNAVAILABLE, "timed out waiting for the cluster to commit the change"
+            ) from error
 
     async def _fetch(self, order: FetchOrder, told: Told) -> None:
         _log.info(
-            "fetches an image",
+            "fetching image",
             sha256=order.sha256,
             holders=order.holders,
             confirmed=order.is_confirmed,
@@ -214,5 +216,6 @@ class ImageCopies:
             raise
         if not await self._ports.images.is_sound(order.sha256):
             raise BlixardError(
-                Code.UNAVAILABLE, f"image {order.sha256} was removed while it arrived: try again"
+                Code.UNAVAILABLE,
+                f"image {order.sha256} was removed while it was being fetched: try again",
             )

@@ -123,8 +123,8 @@ def give_up(node: str, sha256: str) -> Steps:
     if not (yield Claim(sha256)):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"image {sha256} is in use on {node}: a disk is being made on it, or it is being "
-            "imported, fetched or exported",
+            f"image {sha256} is in use on {node}: a disk is being created from the image, or the "
+            "image is being imported, fetched or exported",
         )
     state: ClusterState = yield Look()
     others = sources(names_of(state, sha256)) - {node}
@@ -150,8 +150,8 @@ def fetch_order(state: ClusterState, node: str, sha256: str, priority: Priority)
     if not holders:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"no other node has a whole copy of image {image.key}: import the same file again as "
-            f"{image.key} (its sha256 is {sha256})",
+            f"no other node has a complete replica of image {image.key}: import the same file "
+            f"again as {image.key} (sha256 {sha256})",
         )
     others = others_fetching(state, records, node)
     # Different names of one content may have manifests of different kinds. Nodes that got their

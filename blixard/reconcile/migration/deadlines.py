@@ -151,21 +151,21 @@ def why_waiting(state: ClusterState, migration: OperationRecord) -> str:
     name = migration.name if vm is None else vm.name
     if unanswered := why_unknown(state, node):
         if completing:
-            waits = f"waits for {node} to resume the VM"
+            waits = f"waiting for {node} to resume the VM"
         elif migration.arrived is True:
-            waits = f"whole on {migration.target}, and waits for {node}"
+            waits = f"transfer to {migration.target} is complete, waiting for {node}"
         else:
-            waits = f"waits for {node}, the only node that knows where the guest is"
+            waits = f"waiting for {node}, the only node that knows where the guest is"
         remedy = _if_host_is_lost(state, migration, node, name)
         return (
-            f"{waits}: {unanswered}. Bring {node} back. Only if its host is off and will not "
-            f"return, run: {remedy}"
+            f"{waits}: {unanswered}. Bring {node} back online. Only if its host is off and will "
+            f"not return, run: {remedy}"
         )
     task = "resume the VM" if completing else "abort the migration"
     last = f" (last report: {migration.message})" if migration.message else ""
     return (
-        f"waits for {node} to {task}{last}: {migration.overdue}. Check libvirt and QEMU on {node}, "
-        f"or power the VM off: blixard vm stop {name} --force"
+        f"waiting for {node} to {task}{last}: {migration.overdue}. Check libvirt and QEMU on "
+        f"{node}, or power the VM off: blixard vm stop {name} --force"
     )
 
 
@@ -177,7 +177,7 @@ def _if_host_is_lost(state: ClusterState, migration: OperationRecord, node: str,
     vm = state.vms.get(migration.vm)
     if vm is not None and vm.has_copy:
         return f"blixard vm recover {name} --host-is-off"
-    return f"blixard cluster remove {node} --data-lost (gives up the VMs of {node})"
+    return f"blixard cluster remove {node} --data-lost (abandons the VMs of {node})"
 
 
 def _why_silent(state: ClusterState, migration: OperationRecord) -> str:
@@ -210,7 +210,7 @@ def _why_stalled(migration: OperationRecord, limit: float) -> str:
     if migration.state is _S.SWITCHING:
         return f"the switchover from {source} to {target} has not finished within {time}"
     if migration.may_have_left:
-        return f"no data went from {source} to {target} for {time}"
+        return f"no data was transferred from {source} to {target} for {time}"
     last = f" (last report: {migration.message})" if migration.message else ""
     if migration.state is _S.PREPARING:
         return f"node {target} made no progress in preparing for the VM for {time}{last}"

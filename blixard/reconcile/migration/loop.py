@@ -71,7 +71,7 @@ class MigrationLoop:
         """
         found = self._taking_part.get(operation.id)
         if found is None:
-            why = f"node {operation.target} has not heard of operation {operation.id} yet"
+            why = f"node {operation.target} has not applied operation {operation.id} yet"
             raise BlixardError(Code.UNAVAILABLE, why, retry_after=0.5)
         return await found.arrival.admit(operation)
 
@@ -183,9 +183,7 @@ class _Participant:
             except BlixardError as error:
                 wait = RETRY_SECONDS[min(self._failures, len(RETRY_SECONDS) - 1)]
                 self._failures += 1
-                _log.warning(
-                    "a step of an operation failed", operation=self._name, error=str(error)
-                )
+                _log.warning("migration step failed", operation=self._name, error=str(error))
                 await self._say(error)
 
     async def _say(self, error: BlixardError) -> None:
@@ -198,7 +196,7 @@ class _Participant:
             return
         at_target = operation.state in {OperationState.PREPARING, OperationState.COMPLETING}
         node = operation.target if at_target else operation.source
-        why = f"{node} tries again: {error.message}"
+        why = f"{node} is retrying: {error.message}"
         if node == self._ports.vms.node and operation.message != why:
             with suppress(BlixardError):
                 await advance(self._ports, operation, operation.state, why)
@@ -254,7 +252,7 @@ class _Participant:
 
     async def _receive(self, operation: OperationRecord, vm: VmRecord) -> None:
         if not self._has_place:
-            waits = f"waits for its turn on {operation.target}"
+            waits = f"queued behind other migrations to {operation.target}"
             if self._places.locked() and operation.message != waits:
                 await advance(self._ports, operation, operation.state, waits)
             with suppress(TimeoutError):  # Bounded, because the migration may be cancelled.
@@ -263,7 +261,10 @@ class _Participant:
                     self._has_place = True
             return  # The state may have changed meanwhile.
         if self._is_crowded(operation):
-            waits = f"waits: {self._ports.cluster_at_once} VMs are on their way in the cluster"
+            waits = (
+                f"waiting: {self._ports.cluster_at_once} migrations are already in progress in "
+                "the cluster"
+            )
             if operation.message != waits:
                 await advance(self._ports, operation, operation.state, waits)
             await self._until_less_crowded(operation)

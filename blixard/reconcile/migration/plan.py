@@ -67,12 +67,12 @@ def is_forced_off(vm: VmRecord) -> bool:
 def why_cancelled(operation: OperationRecord, vm: VmRecord) -> str:
     """Return which user request cancels the migration, or '' if none does."""
     if operation.cancel is not UNSET:
-        return "cancelled by order"
+        return "cancelled on request"
     if vm.deleting:
-        return f"VM {vm.name} is to be deleted"
+        return f"VM {vm.name} is being deleted"
     if is_forced_off(vm) or (operation.way is MigrationWay.LIVE and not vm.settled):
         order = vm.power.value if vm.action is UNSET else vm.action.value
-        return f"VM {vm.name} got another order meanwhile: {order}"
+        return f"VM {vm.name} received another power request during the migration: {order}"
     return ""
 
 

@@ -81,5 +81,5 @@ def decode(data: bytes) -> Offer:
         return _decoder.decode(data)
     except msgspec.MsgspecError as error:
         raise BlixardError(
-            Code.UNAVAILABLE, f"the target answered what makes no sense: {error}"
+            Code.UNAVAILABLE, f"the migration target sent an invalid reply: {error}"
         ) from error

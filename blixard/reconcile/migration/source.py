@@ -56,9 +56,9 @@ ABORT_AGAIN_SECONDS = 0.2
 STALLED_SECONDS = 15.0
 """After this long without data sent, the operation's message says so."""
 _DOING = {
-    Stage.STARTING: "starts its process there",
-    Stage.DISKS: "copies disks",
-    Stage.MEMORY: "copies memory",
+    Stage.STARTING: "starting QEMU on the target",
+    Stage.DISKS: "copying disks",
+    Stage.MEMORY: "copying memory",
     Stage.SWITCHING: "",
 }
 
@@ -96,12 +96,16 @@ class Departure:
             if operation.sending is True:
                 await self._gone()
             else:
-                why = f"somebody has removed the domain of VM {vm.name} on {operation.source}"
+                why = (
+                    f"the domain of VM {vm.name} on {operation.source} was removed outside Blixard"
+                )
                 await advance(self._ports, operation, OperationState.FAILED, why)
             return
         if await ended_after_sending(self._ports.vms, operation, vm):
             _log.warning(
-                "the guest ended here, and is whole there", vm=vm.name, node=operation.target
+                "guest ended on the source after its transfer to the target completed",
+                vm=vm.name,
+                node=operation.target,
             )
             await self._gone()
             return
@@ -162,14 +166,14 @@ class Departure:
 
         :raises BlixardError: FAILED_PRECONDITION if the guest does not shut down in time.
         """
-        await advance(self._ports, self._one, self._one.state, "shuts its guest down")
+        await advance(self._ports, self._one, self._one.state, "shutting down the guest")
         self._one = self._newest()
         if not await self._is_shut_down() and not self._why_stay():
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"the guest of VM {self._vm.name} has not shut down within "
-                f"{self._ports.stop_timeout_seconds} s: stop it, by force if need be, and move it "
-                "then",
+                f"the guest of VM {self._vm.name} did not shut down within "
+                f"{self._ports.stop_timeout_seconds} s: stop the VM, by force if necessary, and "
+                "then migrate it",
             )
 
     async def _is_shut_down(self) -> bool:
@@ -223,7 +227,7 @@ class Departure:
             try:
                 await work
             except BlixardError as error:  # The migration continues without this task.
-                _log.info("beside a move", operation=self._one.id, error=str(error))
+                _log.info("migration helper task failed", operation=self._one.id, error=str(error))
 
         return spawn(tried(), name=f"operation {self._one.id}", on_failure=self._on_failure)
 
@@ -249,7 +253,9 @@ class Departure:
                 continue
             message = _DOING[self._sent.stage]
             if stalled:
-                message += f"; no data went to {self._one.target} for over {STALLED_SECONDS:g} s"
+                message += (
+                    f"; no data was sent to {self._one.target} for over {STALLED_SECONDS:g} s"
+                )
             if await advance(self._ports, self._one, state, message, progress=now):
                 reported, reported_stalled = now, stalled
                 self._one = self._newest()
@@ -267,7 +273,7 @@ class Departure:
                     with suppress(BlixardError):
                         await self._ports.guests.stop_sending(self._vm.uuid)
                     await asyncio.sleep(ABORT_AGAIN_SECONDS)
-        _log.warning("an abort has no effect, closing the tunnel", operation=self._one.id)
+        _log.warning("migration abort had no effect, closing the tunnel", operation=self._one.id)
         # An offline transfer needs no QEMU, and must not be interrupted while it undefines the VM.
         if self._one.way is MigrationWay.LIVE:
             limit.reschedule(asyncio.get_running_loop().time() + ABORT_SECONDS)
@@ -337,12 +343,12 @@ class Departure:
 
     async def _failed(self, error: BlixardError) -> None:
         """Retry after a transient error; otherwise end the migration."""
-        _log.warning("a VM did not get away", vm=self._vm.name, error=str(error))
+        _log.warning("migration attempt failed", vm=self._vm.name, error=str(error))
         if self._why_stay():  # the abort itself may have caused the error
             await self._aborted()
             return
         if self._one.way is MigrationWay.LIVE and await self._has_shut_down():
-            await self._stays(OperationState.FAILED, "its guest shut down during the migration")
+            await self._stays(OperationState.FAILED, "the guest shut down during the migration")
             return
         operation = self._newest()
         tried = operation.attempts if isinstance(operation.attempts, int) else 0
@@ -350,7 +356,7 @@ class Departure:
         if self._one.way is MigrationWay.RESTART:
             retry = False  # The guest is off and should run, so restart it here without delay.
         if retry and not await self._has_crashed():
-            message = f"tries again: {error.message}"
+            message = f"retrying: {error.message}"
             await advance(self._ports, operation, OperationState.PREPARING, message)
             return
         await self._stays(OperationState.FAILED, error.message)
@@ -358,7 +364,7 @@ class Departure:
     async def _aborted(self) -> None:
         """End a migration that was cancelled or has missed a deadline."""
         state = end_state(self._newest(), self._newest_vm())
-        await self._stays(state, self._why_stay() or "it was ended")
+        await self._stays(state, self._why_stay() or "the migration was aborted")
 
     async def _stays(self, state: OperationState, reason: str) -> None:
         """End the migration with the VM on this node, and restart its guest if the attempt ended
@@ -370,10 +376,13 @@ class Departure:
                 try:
                     await check_before_start(self._ports.vms, vm)
                 except BlixardError as error:
-                    reason = f"{reason}; its process had ended: {error.message}"
+                    reason = (
+                        f"{reason}; the guest's process had exited and was not restarted: "
+                        f"{error.message}"
+                    )
                 else:
                     await self._ports.vms.backend.start(vm.uuid)
-                    reason = f"{reason}; its process had ended, and it was started again"
+                    reason = f"{reason}; the guest's process had exited and was restarted"
             elif self._one.way is MigrationWay.RESTART:
                 await self._ports.vms.backend.start(vm.uuid)
         await advance(self._ports, self._newest(), state, reason)

@@ -79,7 +79,7 @@ class Arrival:
         """
         berth, self._berth = self._berth, None
         if berth is None:
-            why = f"node {operation.target} has to make ready again"
+            why = f"node {operation.target} must prepare for the migration again"
             raise BlixardError(Code.UNAVAILABLE, why, retry_after=1.0)
         sockets = sockets_of(berth.name, operation.id)  # AppArmor matches them by the domain's name
         tunnel = await self._ports.tunnels.admit(operation.source, operation.id, sockets)
@@ -98,8 +98,8 @@ class Arrival:
         if not await guests.has_arrived(operation.vm, persist=True):
             return
         message = (
-            f"whole on {operation.target}, and waits for {operation.source} to say that it is "
-            "gone there"
+            f"transfer to {operation.target} is complete, waiting for {operation.source} to "
+            "confirm that the guest has left"
         )
         await advance(self._ports, operation, operation.state, message, arrived=True)
 
@@ -170,5 +170,10 @@ async def advance(
     outcome = await ports.vms.propose(body)
     if outcome.code is None:
         return True
-    _log.info("operation moved on", operation=operation.id, to=state.value, reason=outcome.message)
+    _log.info(
+        "migration update superseded",
+        operation=operation.id,
+        to=state.value,
+        reason=outcome.message,
+    )
     return False

@@ -81,7 +81,9 @@ class OldDiskLoop:
                         self._set_aside(old_disk) if old_disk.awaited else self._remove(old_disk)
                     )
                 except BlixardError as error:
-                    _log.warning("old disks have to wait", vm=old_disk.name, error=str(error))
+                    _log.warning(
+                        "failed to process old disks, retrying", vm=old_disk.name, error=str(error)
+                    )
                     await asyncio.sleep(RETRY_SECONDS[min(failures, len(RETRY_SECONDS) - 1)])
                     failures += 1
         finally:
@@ -106,7 +108,7 @@ class OldDiskLoop:
             kept = await in_thread(work)
             await ports.backend.undefine(old_disk.vm, str(ports.files(old_disk.vm).directory))
         await self._report_split_brain(old_disk.id)
-        _log.info("old disks are set aside", vm=old_disk.name, id=old_disk.id, paths=kept.paths)
+        _log.info("set old disks aside", vm=old_disk.name, id=old_disk.id, paths=kept.paths)
         await ports.propose(
             ReportOldDisk(id=old_disk.id, paths=kept.paths, size_bytes=kept.size_bytes)
         )
@@ -120,7 +122,9 @@ class OldDiskLoop:
         seen = await self._ports.backend.observe(old_disk.vm)
         if seen is not None and not is_off(seen):
             _log.error(
-                "a VM that was recovered elsewhere still ran here: it is ended", vm=old_disk.name
+                "split brain: a VM that failed over to another node was still running here, "
+                "powering it off",
+                vm=old_disk.name,
             )
             if seen.state is DomainState.RUNNING:  # a paused guest has not diverged
                 self._found_running.add(old_disk.id)

@@ -52,7 +52,7 @@ def is_held_back(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> b
 def error_after(replica: StandbyRecord, failure: str) -> str:
     """Return a replica's error after a failed update. Damage stays visible until the rebuild."""
     if replica.is_damaged and not failure.startswith((DAMAGED, FULL)):
-        return f"{DAMAGED}, and is not rebuilt yet: {failure}"
+        return f"{DAMAGED}, and has not been rebuilt yet: {failure}"
     return failure
 
 

@@ -94,7 +94,7 @@ class Protector:
         self._told_tick = -math.inf
         self._asked = 0
         self._waiting: list[tuple[int, asyncio.Event]] = []
-        self._task = spawn(self._run(), name=f"copies of {uuid}", on_failure=on_failure)
+        self._task = spawn(self._run(), name=f"replication of {uuid}", on_failure=on_failure)
 
     def ring(self) -> None:
         """Wake the loop, because something may have changed."""
@@ -122,7 +122,9 @@ class Protector:
                 wake = await self._look()
                 failures = 0
             except BlixardError as error:
-                _log.warning("cannot look after copies", uuid=self._uuid, error=str(error))
+                _log.warning(
+                    "failed to reconcile the replicas of a VM", uuid=self._uuid, error=str(error)
+                )
                 failures += 1
                 wake = self._now() + plan.retry_seconds(failures)
             with suppress(TimeoutError):
@@ -184,7 +186,7 @@ class Protector:
             if lost or holder.is_due(now, self._tick, occasion):
                 holder.tick, holder.occasion, holder.retry_at = self._tick, occasion, math.inf
                 work = self._renew(vm, holder, replica, self._asked)
-                holder.task = spawn(work, name=f"copy on {node}", on_failure=self._on_failure)
+                holder.task = spawn(work, name=f"replica on {node}", on_failure=self._on_failure)
             wake = min(wake, holder.retry_at)
         return wake
 
@@ -220,7 +222,10 @@ class Protector:
                 why = plan.error_after(replica, error.message)[:_ERROR_LENGTH]
                 if why != replica.error:
                     _log.warning(
-                        "a copy is late", vm=vm.name, node=replica.node, error=error.message
+                        "failed to update replica",
+                        vm=vm.name,
+                        node=replica.node,
+                        error=error.message,
                     )
                 replica = replace(replica, error=why)
                 holder.asked = max(holder.asked, asked)
@@ -260,7 +265,9 @@ class Protector:
             async with asyncio.timeout(REPORT_SECONDS):
                 outcome = await self._ports.vms.propose(body)
         except TimeoutError as error:
-            raise BlixardError(Code.UNAVAILABLE, "the cluster cannot decide now") from error
+            raise BlixardError(
+                Code.UNAVAILABLE, "timed out waiting for the cluster to commit the change"
+            ) from error
         if outcome.code is not None:
             raise BlixardError(outcome.code, outcome.message)
 

@@ -63,7 +63,7 @@ class ReplicaScrub:
             try:
                 seconds = await self._round()
             except BlixardError as error:
-                _log.warning("cannot list the replicas to verify", error=str(error))
+                _log.warning("failed to list the replicas to verify", error=str(error))
                 seconds = RETRY_SECONDS
             with suppress(TimeoutError):
                 async with asyncio.timeout(seconds):
@@ -91,7 +91,7 @@ class ReplicaScrub:
         try:
             wait = min(await work(uuid), RETRY_SECONDS)
         except BlixardError as error:
-            _log.error("cannot verify a replica", uuid=uuid, error=str(error))
+            _log.error("failed to verify replica", uuid=uuid, error=str(error))
             self._postponed[uuid] = time.monotonic() + RETRY_SECONDS
             return RETRY_SECONDS
         if uuid in self._idle_until:  # else a transfer has ended meanwhile

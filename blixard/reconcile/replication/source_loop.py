@@ -61,7 +61,7 @@ class ProtectLoop:
                 async with asyncio.timeout(LAST_CHANGES_SECONDS):
                     await protector.send_last_changes()
                     return
-            _log.warning("the last changes have not reached every copy in time", uuid=uuid)
+            _log.warning("timed out sending the last changes to all replicas", uuid=uuid)
 
     def guests(self) -> set[str]:
         """Return the UUIDs of the guests that must shut down before their host."""
@@ -119,9 +119,9 @@ class ProtectLoop:
                     bell.clear()
         except (TimeoutError, BlixardError) as error:
             _log.warning(
-                "a guest has not shut down: its copies lack what it writes from now on",
+                "guest did not shut down, so its further writes are not replicated",
                 uuid=uuid,
-                error=str(error) or f"it is still on after {GUESTS_SECONDS:g} s",
+                error=str(error) or f"the guest is still running after {GUESTS_SECONDS:g} s",
             )
 
     async def _is_on(self, uuid: str) -> bool:

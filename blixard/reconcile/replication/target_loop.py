@@ -74,15 +74,17 @@ class HolderLoop:
             async with asyncio.timeout(CATCH_UP_SECONDS):
                 await self._ports.read_index()
         except TimeoutError as error:
-            why = f"{self._ports.node} reaches no majority, and cannot tell who has the permit"
+            why = f"node {self._ports.node} has no quorum and cannot verify the run permit"
             raise BlixardError(Code.UNAVAILABLE, why) from error
 
     def _check_permit(self, peer: str, uuid: str, epoch: int) -> None:
         vm = self._ports.state().vms.get(uuid)
         if vm is None or (vm.node, vm.permit_epoch) != (peer, epoch):
-            raise BlixardError(Code.PERMISSION_DENIED, f"{peer} does not have the VM's permit")
+            raise BlixardError(
+                Code.PERMISSION_DENIED, f"node {peer} does not hold the run permit of the VM"
+            )
         if not self._holds(uuid):
-            why = f"{self._ports.node} is not to keep a copy of VM {vm.name}"
+            why = f"node {self._ports.node} is not a replica node of VM {vm.name}"
             raise BlixardError(Code.FAILED_PRECONDITION, why)
 
     def _holds(self, uuid: str) -> bool:
@@ -107,7 +109,7 @@ class HolderLoop:
 
         wire = Wire(connection, peer)
         work = receive(wire, self._ports.standbys, uuid, epoch, check_permit=check_permit)
-        task = spawn(work, name=f"copy of {uuid}", on_failure=self._on_failure)
+        task = spawn(work, name=f"replica of {uuid}", on_failure=self._on_failure)
         self._arrivals[task] = wire
         task.add_done_callback(ended)
 
@@ -137,7 +139,7 @@ class HolderLoop:
                 await self._tell_lost()
                 seconds = LOOK_SECONDS
             except BlixardError as error:
-                _log.warning("cannot look after the standby copies here", error=str(error))
+                _log.warning("failed to reconcile the replicas on this node", error=str(error))
                 seconds = RETRY_SECONDS
             with suppress(TimeoutError):
                 async with asyncio.timeout(seconds):
@@ -151,7 +153,7 @@ class HolderLoop:
             await self._catch_up()
         for uuid in others:
             if not self._holds(uuid):
-                _log.info("removes a standby copy", uuid=uuid)
+                _log.info("removing obsolete replica", uuid=uuid)
                 await store.remove(uuid, unless=partial(self._holds, uuid))
 
     async def _tell_lost(self) -> None:
@@ -163,10 +165,14 @@ class HolderLoop:
             if vm.node == node and uuid not in self._ports.standbys.damaged:
                 continue  # the replica is becoming the VM's disks
             try:
-                why = "" if await self._ports.standbys.whole(uuid) else "the copy there is gone"
+                why = (
+                    ""
+                    if await self._ports.standbys.whole(uuid)
+                    else "the replica is missing on its node"
+                )
             except Damaged as error:
                 why = error.message
             if why:
-                _log.error("a standby copy is lost", vm=vm.name, why=why)
+                _log.error("replica lost", vm=vm.name, why=why)
                 lost = LoseStandby(uuid=uuid, node=node, checkpoint=replica.checkpoint, error=why)
                 await self._ports.propose(lost)

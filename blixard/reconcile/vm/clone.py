@@ -40,8 +40,8 @@ async def clone(
     if source is None:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"the VM to clone, UUID {record.clone_of}, was deleted before its disk was copied: "
-            f"delete {record.name} too",
+            f"the source VM of the clone (UUID {record.clone_of}) was deleted before its disk was "
+            f"copied: delete {record.name} too",
         )
     # A failed clone no longer restricts its source, and may be retried later. So check again.
     how = record.cloning

@@ -59,7 +59,7 @@ async def report_damage(ports: Ports, vm: VmRecord, disks: tuple[DiskDamageRecor
     if disks == (vm.disk_damage or ()):
         return
     if disks:
-        _log.error("a VM's disk is damaged", vm=vm.name, damage=described(disks))
+        _log.error("VM disk is damaged", vm=vm.name, damage=described(disks))
     if ports.state().level >= INTEGRITY_LEVEL:
         await ports.propose(ReportDiskDamage(uuid=vm.uuid, epoch=vm.permit_epoch, disks=disks))
 
@@ -78,7 +78,8 @@ async def check_before_start(ports: Ports, vm: VmRecord) -> None:
     if disks and vm.has_copy:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{described(disks)}: blixard vm recover {vm.name} starts the VM from its replica",
+            f"{described(disks)}: run blixard vm recover {vm.name} to start the VM from its "
+            "replica",
         )
 
 
@@ -117,7 +118,7 @@ async def _check_suspect(ports: Ports, vm: VmRecord) -> bool:
         if disks := await _find(ports, vm):
             await report_damage(ports, vm, disks)
     except BlixardError as error:
-        _log.warning("cannot check the disks of a VM", vm=vm.name, error=str(error))
+        _log.warning("failed to check VM disks", vm=vm.name, error=str(error))
         return error.code is not Code.UNAVAILABLE
     return True
 

@@ -45,6 +45,6 @@ def said(image: str, transfer: Transfer) -> str:
     senders = " and ".join(
         peer.node for peer in transfer.sources if peer.bytes and not peer.problem
     )
-    left = "" if transfer.eta_seconds is None else f", {transfer.eta_seconds} s left"
+    left = "" if transfer.eta_seconds is None else f", {transfer.eta_seconds} s remaining"
     source = f" from {senders}" if senders else ""
     return f"fetching image {image}{source}: {format_bytes(transfer.done_bytes)} of {size}{left}"

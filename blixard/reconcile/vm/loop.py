@@ -71,7 +71,7 @@ class ReconcileLoop:
                 all_kept = True
             except BlixardError as error:
                 all_kept = False
-                _log.error("not every VM has its permit", error=str(error))
+                _log.error("failed to update run permits", error=str(error))
             for uuid, old, new in changes:
                 # A report does not change the revision: the VM's own worker has just made it.
                 if new is not None and (old is None or old.revision != new.revision):
@@ -107,12 +107,12 @@ class ReconcileLoop:
                         self._workers[event.uuid].ring()
                 return
             except BlixardError as error:
-                _log.error("the hypervisor's events were interrupted", error=str(error))
+                _log.error("hypervisor event stream was interrupted", error=str(error))
             await asyncio.sleep(EVENTS_RETRY_SECONDS)
             self._ring_all()  # Events may have been missed.
 
     def _ring_all(self) -> None:
-        _log.info("looking at all VMs again")
+        _log.info("resynchronizing all VMs")
         for worker in self._workers.values():
             worker.ring(urgent=True)
 
@@ -127,8 +127,8 @@ class ReconcileLoop:
         try:
             seen = await self._ports.backend.observe_all()
         except BlixardError as error:
-            _log.warning("cannot look for VMs without a record", error=str(error))
+            _log.warning("failed to check for orphaned domains", error=str(error))
             return
         for stray in seen:
             if stray.uuid not in known:
-                _log.warning("a VM of ours without a record is left alone", uuid=stray.uuid)
+                _log.warning("ignoring a Blixard domain that has no VM record", uuid=stray.uuid)

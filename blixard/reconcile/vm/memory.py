@@ -21,6 +21,7 @@ def behind(record: VmRecord, seen: Observation) -> str:
     ):
         return ""
     return (
-        f"the guest has {seen.memory_mib} MiB, not {wanted} MiB: its balloon driver has not "
-        "followed, is missing, or leaves programs what they need"
+        f"the guest has {seen.memory_mib} MiB of memory instead of {wanted} MiB: the balloon "
+        "driver is missing, has not responded yet, or cannot reclaim memory that programs are "
+        "using"
     )

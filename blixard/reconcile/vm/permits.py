@@ -43,5 +43,7 @@ def require_permit(ports: Ports, uuid: str) -> None:
     """
     vm = ports.state().vms.get(uuid)
     if vm is None or vm.node != ports.node or vm.moving is not UNSET:
-        raise BlixardError(Code.CONFLICT, f"node {ports.node} has no permit to run VM {uuid} now")
+        raise BlixardError(
+            Code.CONFLICT, f"node {ports.node} does not currently hold the run permit of VM {uuid}"
+        )
     ports.permits.grant(uuid, vm.permit_epoch)

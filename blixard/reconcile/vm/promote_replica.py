@@ -38,7 +38,7 @@ async def take_copy(ports: Ports, record: VmRecord) -> None:
 
     :raises BlixardError: as `StandbyStore.hand_over`.
     """
-    assert record.recovery, "it is being recovered"
+    assert record.recovery, "a failover is in progress"
     known, copy_at_ms = ports.state().volumes, record.recovery.copy_at_ms
     try:
         async with ports.images.hold(record.image_sha256):
@@ -46,7 +46,7 @@ async def take_copy(ports: Ports, record: VmRecord) -> None:
             copy_at_ms = (await ports.standbys.hand_over(record, volumes)).taken_at_ms
     except BlixardError as error:
         if not record.deleting:
-            why = f"its copy cannot become its disk: {error.message}"
+            why = f"failed to promote the VM's replica: {error.message}"
             raise BlixardError(error.code, why) from error
     await report_damage(ports, record, ())  # the damaged disks stayed on the old node
     await ports.propose(
@@ -65,5 +65,6 @@ async def check_disk(ports: Ports, record: VmRecord) -> None:
     if record.has_copy and not await in_thread(disk.exists):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"its disk {disk} is gone: blixard vm recover {record.name} starts it from its copy",
+            f"the VM's disk {disk} is missing: run blixard vm recover {record.name} to start the "
+            "VM from its replica",
         )

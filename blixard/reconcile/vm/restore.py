@@ -23,7 +23,7 @@ async def take_files(ports: Ports, record: VmRecord) -> None:
     how, files = record.restoring, ports.files(record.uuid)
     assert how is not UNSET
     staging = Staging(files.directory.parent, how.id)
-    with file_errors("putting the restored files in place"):
+    with file_errors("cannot move the restored files into place"):
         if await in_thread(staging.is_waiting):
             await ports.backend.undefine(record.uuid, str(files.directory))
             await in_thread(partial(staging.hand_over, files))
@@ -31,8 +31,8 @@ async def take_files(ports: Ports, record: VmRecord) -> None:
     if not complete and not record.deleting:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"the restored files in {staging.files.directory} are gone: delete {record.name}, and "
-            "restore it again",
+            f"the restored files in {staging.files.directory} are missing: delete {record.name}, "
+            "and restore it again",
         )
     for uuid in how.volumes:
         await ports.volumes.discard(uuid)

@@ -68,7 +68,7 @@ def noted(record: VmRecord, seen: Observation, console_offset: int) -> VmReport:
         power_generation=record.power_generation - 1,
         console_offset=console_offset,
     )
-    return replace(first, message=f"being reverted to snapshot {_snapshot(record)}")
+    return replace(first, message=f"reverting to snapshot {_snapshot(record)}")
 
 
 def reverted(record: VmRecord, seen: Observation) -> VmReport:

@@ -128,7 +128,8 @@ class Snapshots:
             await self._report(snapshot, snapshot, gone=True)
         elif task.work is Work.NOTE_LOST:
             lost = BlixardError(
-                Code.FAILED_PRECONDITION, f"{record.node} no longer has it: somebody removed it"
+                Code.FAILED_PRECONDITION,
+                f"the snapshot no longer exists on {record.node}: it was removed outside Blixard",
             )
             await self._report(snapshot, _failed(snapshot, SnapshotState.FAILED, lost))
         else:
@@ -148,7 +149,7 @@ class Snapshots:
 
     async def give_up(self, record: VmRecord, seen: Observation | None) -> None:
         """End the pending snapshot work of a VM that the worker has given up on."""
-        why = record.report.message or "it could not be brought to its order"
+        why = record.report.message or "the VM could not reach its desired state"
         error = BlixardError(Code.FAILED_PRECONDITION, f"VM {record.name}: {why}")
         for snapshot in record.kept_snapshots:
             if snapshot.state is SnapshotState.CREATING:

@@ -14,7 +14,7 @@ _STATES = {
     DomainState.FAILED: VmState.FAILED,
     DomainState.UNKNOWN: VmState.UNKNOWN,
 }
-_WORDS = {"memory": "memory", "vcpus": "vCPUs", "disks": "disks", "cards": "network cards"}
+_WORDS = {"memory": "memory", "vcpus": "vCPUs", "disks": "disks", "cards": "network interfaces"}
 
 
 def told(record: VmRecord, seen: Observation) -> tuple[VmState, str]:
@@ -46,5 +46,5 @@ def _and_changed(reason: str, seen: Observation) -> str:
     if not seen.changed:
         return reason
     words = ", ".join(_WORDS.get(word, word) for word in seen.changed)
-    note = f"its definition was changed outside Blixard ({words})"
+    note = f"the domain definition was changed outside Blixard ({words})"
     return f"{reason}; {note}" if reason else note

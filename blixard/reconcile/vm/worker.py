@@ -66,7 +66,7 @@ RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 _PASSING = {Code.UNAVAILABLE, Code.CONFLICT, Code.DEADLINE_EXCEEDED}
 
 
-HELD = "its host has booted, and it waits until the VMs before it have started"
+HELD = "waiting for VMs earlier in the autostart order to start after the host boot"
 
 _ON_AN_IMAGE = {Step.DEFINE, Step.START, Step.REVERT}
 _AT_REST = {Step.NOTHING, Step.DEFINE, Step.START}
@@ -201,7 +201,7 @@ class Worker:
         except BlixardError as error:
             if error.code not in _PASSING:
                 raise
-            _log.info("cannot give addresses now", vm=record.name, error=str(error))
+            _log.info("failed to assign addresses", vm=record.name, error=str(error))
             return False
 
     async def _take(self, step: Step, record: VmRecord, seen: Observation | None) -> None:
@@ -290,7 +290,7 @@ class Worker:
         for disk in record.spec.disks:
             volume = self._ports.state().volumes.get(disk.volume)
             if volume is None:  # The record is stale.
-                raise BlixardError(Code.CONFLICT, f"volume {disk.volume} is gone")
+                raise BlixardError(Code.CONFLICT, f"volume {disk.volume} no longer exists")
             await self._ports.volumes.make(volume)
             found.append(self._ports.volumes.disk(volume, read_only=disk.read_only))
         return tuple(found)
@@ -408,13 +408,13 @@ class Worker:
         wait = _delay(self._failures)
         wake = Wake(wait, patient=True)
         self._failures += 1
-        _log.warning("vm step failed, trying again", vm=record.name, error=str(error), wait=wait)
+        _log.warning("vm step failed, retrying", vm=record.name, error=str(error), wait=wait)
         if record.settled and record.report.state is VmState.FAILED and not record.deleting:
             return wake  # Keep the original failure's message, which matters more than this error.
         try:
             await self._report(record, replace(record.report, message=str(error)))
         except BlixardError as report_error:
-            _log.warning("cannot report", vm=record.name, error=str(report_error))
+            _log.warning("failed to report VM status", vm=record.name, error=str(report_error))
         return wake
 
 

@@ -136,7 +136,9 @@ class _Worker:
         try:
             await self._propose(ReportVolume(name=volume.name, uuid=volume.uuid, report=report))
         except BlixardError as report_error:
-            _log.warning("cannot report", volume=self._name, error=str(report_error))
+            _log.warning(
+                "failed to report volume status", volume=self._name, error=str(report_error)
+            )
 
     async def _propose(self, body: Body) -> None:
         outcome = await self._ports.propose(body)

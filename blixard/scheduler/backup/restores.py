@@ -59,9 +59,11 @@ def fitted(
             if image is None or image.sha256 != discs.get(drive):
                 image = state.image_by_content(discs.get(drive, ""))
             if image is None:
-                warnings.append(f"its drive is empty: the cluster has no image {disc}")
+                warnings.append(f"the CD-ROM drive is left empty: the cluster has no image {disc}")
             elif lost_node and not is_at_hand(state, image.sha256, lost_node):
-                warnings.append(f"its drive is empty: no node that answers has image {disc}")
+                warnings.append(
+                    f"the CD-ROM drive is left empty: no reachable node has image {disc}"
+                )
                 image = None
             spec = replace(spec, **{drive: "" if image is None else image.key})
     own = set() if old is None else {disk.volume for disk in old.spec.disks}
@@ -72,11 +74,11 @@ def fitted(
         disks.append(replace(disk, volume=volume))
         if volume != disk.volume:
             warnings.append(
-                f"there is a volume {disk.volume} already, so the restored one is called {volume}: "
-                "a guest that finds it by its serial has to be told"
+                f"volume {disk.volume} already exists, so the restored volume is named {volume}: "
+                "reconfigure the guest if it finds the volume by serial number"
             )
     warnings += [
-        f"volume {volume} is not in the backup: it is detached, and stays as it is"
+        f"volume {volume} is not in the backup: the volume is detached and left unchanged"
         for volume in sorted(own - {disk.volume for disk in disks})
     ]
     return Fitted(replace(spec, disks=tuple(disks)), tuple(warnings))
@@ -96,24 +98,26 @@ def check_takeover(
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="on_node")
     for replica in () if by_id or vm.deleting else newest(state, vm):
         if replica.taken_at_ms > backup_at_ms:
-            silent = " once that node answers" if why_unknown(state, replica.node) else ""
+            silent = " once that node is reachable" if why_unknown(state, replica.node) else ""
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"node {replica.node} has a replica of VM {vm.name} that is newer than the backup, "
-                f"and a restore discards it: use 'blixard vm recover {vm.name}'{silent}, or name "
-                "the backup's id to restore it anyway",
+                f"node {replica.node} has a replica of VM {vm.name} that is newer than the "
+                "backup, and a restore would discard it: use 'blixard vm recover "
+                f"{vm.name}'{silent}, or give the backup's ID to restore anyway",
                 field="backup",
             )
 
 
 def takeover_warnings(state: ClusterState, vm: VmRecord) -> Iterator[str]:
     """Yield warnings about the data that a VM loses when restored away from its dead host."""
-    yield f"what VM {vm.name} wrote after the backup stays on node {vm.node}, as an old disk"
+    yield f"data that VM {vm.name} wrote after the backup remains on node {vm.node} as an old disk"
     if vm.kept_snapshots:
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
-        yield f"snapshots are not in a backup: the VM no longer has {names}"
+        yield f"backups do not include snapshots: the VM loses {names}"
     if replicas := newest(state, vm):
-        yield f"its replicas on {', '.join(replica.node for replica in replicas)} are discarded"
+        yield (
+            f"the VM's replicas on {', '.join(replica.node for replica in replicas)} are discarded"
+        )
 
 
 def _nics(had: Sequence[NicSpec], old: VmRecord | None, *, same: bool) -> tuple[NicSpec, ...]:

@@ -96,7 +96,7 @@ def _moves(
         if chosen.node:
             gone.add(vm.uuid)
             state = vm_table.put(state, replace(vm, node=chosen.node))
-            yield vm, chosen.node, f"{why}; it can on node {chosen.node}"
+            yield vm, chosen.node, f"{why}; node {chosen.node} satisfies the placement rules"
     if state.placement_rules.strategy is Strategy.LEAST_FREE:
         return  # this strategy packs nodes on purpose
     nodes = sorted(_node(state, name) for name in state.nodes if _takes_part(state, name))
@@ -118,9 +118,9 @@ def _moves(
         yield (
             vm,
             target.name,
-            f"node {fullest.name} goes from {fullest.percent:.1f} % of its memory to "
-            f"{fullest.with_more(-mib):.1f} %, node {target.name} from {target.percent:.1f} % to "
-            f"{target.with_more(mib):.1f} %",
+            f"memory use of node {fullest.name} goes from {fullest.percent:.1f} % to "
+            f"{fullest.with_more(-mib):.1f} %, and of node {target.name} from "
+            f"{target.percent:.1f} % to {target.with_more(mib):.1f} %",
         )
 
 

@@ -25,7 +25,10 @@ def plan_balancing(state: ClusterState, terms: Terms, most: int = 0) -> Planned:
     """
     for node, cordon in sorted(state.cordons.items()):
         if cordon.operation is not UNSET:
-            why = f"node {node} was drained, and its VMs are to return: balance once it takes VMs"
+            why = (
+                f"node {node} was drained, and its VMs have yet to return: uncordon the node "
+                "before rebalancing"
+            )
             raise BlixardError(Code.FAILED_PRECONDITION, why)
     stuck = {uuid for uuid, measured in terms.measured.items() if measured.why_not_live}
     steps = [

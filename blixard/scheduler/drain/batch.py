@@ -92,7 +92,7 @@ def moved(
     measured = terms.measured.get(vm.uuid, Measured())
     barred = _barred(state, vm, terms, measured.bytes)
     if target in barred:
-        why = f"VM {vm.name} cannot go to node {target}: {barred[target]}"
+        why = f"VM {vm.name} cannot migrate to node {target}: {barred[target]}"
         raise BlixardError(Code.FAILED_PRECONDITION, why)
     move = Move(
         vm=vm.name,
@@ -107,7 +107,7 @@ def moved(
     if migration.way is MigrationWay.LIVE and measured.why_not_live:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {vm.name} cannot move while it runs: {measured.why_not_live}",
+            f"VM {vm.name} cannot be live-migrated: {measured.why_not_live}",
         )
     others = () if target or not terms.every else _elsewhere(state, vm, migration, barred)
     step = StepRecord(
@@ -133,7 +133,7 @@ def _barred(state: ClusterState, vm: VmRecord, terms: Terms, disk_bytes: int) ->
         free_mib = max(0, room.free_mib - room.disk_mib * per_mille // 1000)
         if free_mib * MIB < disk_bytes:
             found[node] = (
-                f"its disk has {format_mib(free_mib)} for more, and the VM brings "
+                f"the node has {format_mib(free_mib)} of disk space available, and the VM needs "
                 f"{format_bytes(disk_bytes)}"
             )
     return found
@@ -149,9 +149,12 @@ def bytes_of(vm: VmRecord, terms: Terms) -> int | UnsetType:
 
 def _why_there(state: ClusterState, vm: VmRecord, node: str) -> str:
     if vm.home == node:
-        return "its home"
+        return "home node"
     usage = load(state, node)
-    return f"{format_mib(max(0, usage.most_memory_mib - usage.memory_mib))} free there"
+    return (
+        f"{format_mib(max(0, usage.most_memory_mib - usage.memory_mib))} of memory free on the "
+        "target"
+    )
 
 
 def _elsewhere(
@@ -160,7 +163,7 @@ def _elsewhere(
     """Yield the reasons why other nodes were rejected for a VM."""
     chosen = choose_target(state, vm, migration.way, barred=barred, every=True)
     for node, error in list(chosen.refusals.items())[:NAMED]:
-        yield f"not {node}: {error.message}"
+        yield f"rejected {node}: {error.message}"
 
 
 def staying(vm: VmRecord, unmovable: Unmovable, why: str) -> StepRecord:

@@ -62,7 +62,7 @@ def plan_drain(
     """
     check_node(state, node)
     if why := why_unknown(state, node):
-        why = f"{why}: its VMs cannot leave without it"
+        why = f"{why}: VMs cannot migrate from an unreachable node"
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
     vms = leaving(state, node, all_vms=all_vms)
     remains = (*_of_those_off(state, node, all_vms), *replica_warnings.on_cordon(state, node))
@@ -96,7 +96,8 @@ def _refused(node: str, stuck: list[str]) -> BlixardError:
     more = f"; and {len(stuck) - NAMED} more VMs" if len(stuck) > NAMED else ""
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"node {node} cannot be emptied, and nothing has begun: {'; '.join(stuck[:NAMED])}{more}",
+        f"node {node} cannot be drained, and no migration was started: "
+        f"{'; '.join(stuck[:NAMED])}{more}",
         field="unmovable",
     )
 
@@ -104,8 +105,8 @@ def _refused(node: str, stuck: list[str]) -> BlixardError:
 def _of_those_off(state: ClusterState, node: str, all_vms: bool) -> Iterator[str]:
     off = [vm.name for vm in state.vms_on(node) if not is_on(vm)]
     if off and not all_vms:
-        stay = "is off, and stays" if len(off) == 1 else "are off, and stay"
-        yield f"{named(off)} {stay} there"
+        stay = "is stopped and stays" if len(off) == 1 else "are stopped and stay"
+        yield f"{named(off)} {stay} on the node"
 
 
 def _without_one_more(after: ClusterState, node: str) -> Iterator[str]:
@@ -122,6 +123,6 @@ def _without_one_more(after: ClusterState, node: str) -> Iterator[str]:
     taken_mib, left_mib = loads[fullest].memory_mib, sum(free.values()) - free[fullest]
     if taken_mib > left_mib:
         yield (
-            f"while node {node} is away, the guests of node {fullest} would not fit elsewhere: "
-            f"they take {taken_mib} MiB, and the other nodes have {left_mib} MiB left"
+            f"while node {node} is drained, the guests of node {fullest} would not fit on other "
+            f"nodes: the guests need {taken_mib} MiB, and the other nodes have {left_mib} MiB free"
         )

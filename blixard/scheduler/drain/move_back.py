@@ -62,7 +62,7 @@ def plan_return(
     if uncordons:
         state = lifted(state, node)
     if why := why_cordoned(state, node):
-        why = f"{why}: uncordon it, then its VMs can return"
+        why = f"{why}: uncordon the node so that its VMs can return"
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
     if why := why_unknown(state, node):
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")

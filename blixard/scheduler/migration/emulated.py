@@ -21,6 +21,7 @@ def may_lose_writes(node: NodeRecord) -> str:
     if node.accelerator != EMULATOR or found is None or int(found[1]) >= _MENDED_IN:
         return ""
     return (
-        f"node {node.name} has no KVM, and its QEMU {found[1]} can lose what an emulated guest "
-        "writes while it moves, so that it crashes: move it offline, or upgrade to QEMU 9"
+        f"node {node.name} has no KVM, and QEMU {found[1]} can lose an emulated guest's writes "
+        "during live migration, which crashes the guest: migrate the VM offline, or upgrade to "
+        "QEMU 9"
     )

@@ -65,7 +65,7 @@ def _overhead_seconds(old: OperationRecord) -> float:
 def fetched_first(state: ClusterState, operation: OperationRecord) -> tuple[str, ...]:
     """Return a note for each image that the target must fetch first."""
     return tuple(
-        f"{operation.target} fetches the image {image.key} first ({format_bytes(image.size_bytes)})"
+        f"{operation.target} must first fetch image {image.key} ({format_bytes(image.size_bytes)})"
         for image in _lacking(state, operation)
     )
 

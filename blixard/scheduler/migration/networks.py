@@ -83,13 +83,13 @@ def _refusal(name: str, source: NodeRecord, target: NodeRecord) -> Refusal | Non
     here, there = source.mtus[name], target.mtus.get(name)
     if there is None:
         message = (
-            f"the bridge of network {name} was not there when blixardd started on node "
-            f"{target.name}: make it, and restart blixardd there"
+            f"the bridge of network {name} did not exist when blixardd started on node "
+            f"{target.name}: create the bridge, and restart blixardd on that node"
         )
     elif there < here:
         message = (
-            f"network {name} takes packets of {there} bytes on node {target.name} and of {here} on "
-            f"{source.name}: what the guest sends in larger ones would be lost"
+            f"network {name} has an MTU of {there} on node {target.name} and {here} on node "
+            f"{source.name}: the guest's larger packets would be dropped"
         )
     else:
         return None
@@ -99,7 +99,7 @@ def _refusal(name: str, source: NodeRecord, target: NodeRecord) -> Refusal | Non
 def _ending(nics: tuple[NicSpec, ...]) -> Iterator[str]:
     for nic in nics:
         if nic.network in BUILT_IN_NETWORKS:
-            yield f"open connections on network {nic.network} end"
+            yield f"open connections on network {nic.network} will be dropped"
 
 
 def _changing(
@@ -109,11 +109,14 @@ def _changing(
         if nic.network != NAT_NETWORK:
             continue
         if not nic.address:
-            yield f"the address of interface {nic.mac} may change: it is its node's own"
+            yield (
+                f"the address of interface {nic.mac} may change, because each node assigns it "
+                "locally"
+            )
         elif target.nat_subnet and not is_guests(target.nat_subnet, nic.address):
             yield (
-                f"the address {nic.address} changes: on node {target.name}, network nat is "
-                f"{target.nat_subnet}"
+                f"the address {nic.address} will change: network nat uses subnet "
+                f"{target.nat_subnet} on node {target.name}"
             )
         elif nic.address in taken:
-            yield f"the address {nic.address} changes: another VM has it on node {target.name}"
+            yield f"the address {nic.address} will change: another VM uses it on node {target.name}"

@@ -96,7 +96,7 @@ def _way(vm: VmRecord, move: Move) -> MigrationWay:
     if not vm.settled:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {vm.name} is {vm.state}: wait until that is done",
+            f"VM {vm.name} is {vm.state}: wait until the change has finished",
             field="vm_name",
             retry_after=1.0,
         )
@@ -104,7 +104,7 @@ def _way(vm: VmRecord, move: Move) -> MigrationWay:
         if move.live:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"VM {vm.name} is off: it moves as it is, without live_migration",
+                f"VM {vm.name} is stopped and can only be migrated offline: omit live_migration",
                 field="live_migration",
             )
         return MigrationWay.OFFLINE
@@ -113,7 +113,7 @@ def _way(vm: VmRecord, move: Move) -> MigrationWay:
     if seen_power(vm) is Power.PAUSED:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {vm.name} is paused, and would not hear that it is to shut down: resume it first",
+            f"VM {vm.name} is paused and cannot respond to a shutdown request: resume the VM first",
             field="offline",
         )
     return MigrationWay.RESTART
@@ -201,7 +201,7 @@ def objections(
         yield Objection(reason, "vm_name")
     if known_damage(vm) and replica_warnings.has_replica_on(vm, target):
         yield Objection(
-            f"VM {vm.name} has a damaged disk, and the migration would drop its good replica on "
+            f"VM {vm.name} has a damaged disk, and the migration would drop its intact replica on "
             f"node {target}: run blixard vm recover {vm.name}",
             where,
         )
@@ -229,8 +229,8 @@ def objections(
     needed = taken(vm).memory_mib
     if vm.spec.most_memory_mib > target_node.memory_mib or needed > target_node.memory_mib:
         yield Objection(
-            f"VM {vm.name} needs {max(needed, vm.spec.most_memory_mib)} MiB, and node {target} has "
-            f"{target_node.memory_mib}",
+            f"VM {vm.name} needs {max(needed, vm.spec.most_memory_mib)} MiB of memory, and node "
+            f"{target} has {target_node.memory_mib} MiB",
             where,
         )
     if reason := why_clock_wrong(state, target):

@@ -24,7 +24,7 @@ from blixard.state.placement.cordons import why_cordoned
 T = TypeVar("T")
 
 _ANYWHERE = PlacementSpec()
-FORBIDDEN = "a policy forbids the VM there"
+FORBIDDEN = "a policy forbids the VM on this node"
 REFUSALS_SHOWN = 10
 """Number of nodes with reasons in an error message. A dry run lists more."""
 EXPLAINED = 100
@@ -42,7 +42,7 @@ class Objection(NamedTuple):
     grave: bool = True
 
 
-STAYS = "it stays where it is until it is moved"
+STAYS = "the VM stays on its current node until it is migrated"
 """Warning suffix for a VM that violates its placement rules."""
 ROOM = "spec.memory_mib"
 """The field of an objection about insufficient capacity."""
@@ -163,11 +163,11 @@ def why_not_labelled(state: ClusterState, vm: VmRecord, node: str) -> str:
     """Describe the labels that the VM requires and the node lacks; '' if there are none."""
     labels = state.nodes[node].labels
     lacking = [
-        f"{key}={value}" + (f" (it has {key}={labels[key]})" if key in labels else "")
+        f"{key}={value}" + (f" (the node has {key}={labels[key]})" if key in labels else "")
         for key, value in sorted(vm.spec.placement.node_labels.items())
         if labels.get(key) != value
     ]
-    return f"node {node} has no label {', '.join(lacking)}" if lacking else ""
+    return f"node {node} lacks the label {', '.join(lacking)}" if lacking else ""
 
 
 def why_elsewhere(state: ClusterState, vm: VmRecord) -> str:
@@ -204,7 +204,7 @@ def nowhere(
         for node, error in list(refusals.items())[:REFUSALS_SHOWN]
     ]
     if more := len(refusals) - len(shown):
-        shown.append(f"and {more} more nodes cannot")
+        shown.append(f"and {more} more nodes were rejected")
     return BlixardError(
         codes.pop() if len(codes) == 1 else Code.FAILED_PRECONDITION,
         f"no {'other ' if vm.node else ''}node can take VM {vm.name}"

@@ -51,8 +51,11 @@ def why_none(state: ClusterState) -> str:
     if reason := why_not_yet(state, PLATFORM_LEVEL):
         return reason
     if silent := unheard(state.nodes.values()):
-        return f"{', '.join(sorted(silent))} did not say yet what machine types and CPU it has"
-    return "the members have no machine type or CPU model in common"
+        return (
+            "machine types and CPU features have not been reported yet by "
+            f"{', '.join(sorted(silent))}"
+        )
+    return "the nodes have no machine type or CPU model in common"
 
 
 def unheard(nodes: Iterable[NodeRecord]) -> list[str]:
@@ -83,22 +86,27 @@ def cpu_at(platform: Platform | None, node: NodeRecord | None) -> GuestCpu | Non
 def why_not_given(platform: Platform, node: NodeRecord) -> str:
     """Return why a node cannot provide a platform; '' if it can."""
     if platform.machine not in node.machines:
-        return f"its QEMU has no machine type {platform.machine}"
+        return f"the node's QEMU does not support machine type {platform.machine}"
     cpu = cpu_at(platform, node)
     if cpu is None or not node.cpu:
-        return f"the platform has no CPU for {' '.join(kind_of(node)).strip()}"
+        return f"the platform has no CPU baseline for {' '.join(kind_of(node)).strip()}"
     return _lacks(cpu, node.cpu)
 
 
 def _lacks(cpu: GuestCpu, host: HostCpu) -> str:
     if cpu.model not in host.models:
-        return f"its libvirt does not know the CPU model {cpu.model}"
+        return f"the node's libvirt does not support CPU model {cpu.model}"
     if cpu.address_bits > host.address_bits:
-        return f"its CPU has physical addresses of {host.address_bits} bits, not {cpu.address_bits}"
+        return (
+            f"the node's CPU has {host.address_bits} physical address bits, and "
+            f"{cpu.address_bits} are required"
+        )
     features = sorted(set(cpu.features) - set(host.features))
     shown, more = features[:FEATURES_SHOWN], len(features[FEATURES_SHOWN:])
     return (
-        f"its CPU has no {', '.join(shown)}{f' and {more} more' if more else ''}" if shown else ""
+        f"the node's CPU lacks {', '.join(shown)}{f' and {more} more' if more else ''}"
+        if shown
+        else ""
     )
 
 
@@ -130,7 +138,8 @@ def wished(state: ClusterState, record: VmRecord, wish: PlatformWish | None) -> 
     if current is None:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            "the cluster has no platform yet: say 'blixard cluster platform --raise'",
+            "the cluster has no platform (CPU baseline) yet: run 'blixard cluster platform "
+            "--raise'",
             field="platform",
         )
     if record.platform == current.number:
@@ -138,7 +147,7 @@ def wished(state: ClusterState, record: VmRecord, wish: PlatformWish | None) -> 
     if why := why_not_given(current, state.nodes[record.node]):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"node {record.node} cannot give platform {current.number}: {why}",
+            f"node {record.node} does not support platform {current.number}: {why}",
             field="platform",
         )
     return current.number
@@ -153,11 +162,14 @@ def why_not_started(record: VmRecord, target: NodeRecord, platforms: Mapping[int
     if platform is None or platform.machine in target.machines:
         return ""
     if not target.offer:
-        return f"machine: {target.name} has not said yet what its guests can have"
+        return (
+            f"machine: node {target.name} has not reported its machine types and CPU features yet"
+        )
     return (
-        f"machine: QEMU of {target.name} has no machine type {platform.machine}, that of platform "
-        f"{platform.number}: upgrade it, or have the VM take up one that both have, by blixard "
-        f"cluster platform --raise and blixard vm update {record.name} --platform current"
+        f"machine: QEMU on {target.name} does not support machine type {platform.machine} of "
+        f"platform {platform.number}: upgrade QEMU, or switch the VM to a platform that both "
+        f"nodes support with blixard cluster platform --raise and blixard vm update {record.name} "
+        "--platform current"
     )
 
 
@@ -173,13 +185,13 @@ def why_not_between(
     irrelevant, because a versioned machine type is identical in every QEMU that has it.
     """
     if silent := unheard((source, target)):
-        return f"cpu: {silent[0]} has not said yet what its guests can have"
+        return f"cpu: node {silent[0]} has not reported its machine types and CPU features yet"
     if why := why_not_started(record, target, platforms):
         return why
     if source.accelerator != target.accelerator:
         return (
-            f"accelerator: guests run on {source.accelerator} at {source.name}, and on "
-            f"{target.accelerator} at {target.name}: use --offline"
+            f"accelerator: node {source.name} uses {source.accelerator}, and node {target.name} "
+            f"uses {target.accelerator}: use --offline"
         )
     return _other_machine(record, source, target) or _other_cpu(record, source, target, platforms)
 
@@ -195,8 +207,8 @@ def _other_machine(record: VmRecord, source: NodeRecord, target: NodeRecord) -> 
     if not missing:
         return ""
     return (
-        f"machine: {record.name} may have machine type {missing[-1]}, which QEMU of {target.name} "
-        "does not have: use --offline"
+        f"machine: {record.name} may be using machine type {missing[-1]}, which QEMU on "
+        f"{target.name} does not support: use --offline"
     )
 
 
@@ -214,16 +226,21 @@ def _other_cpu(
         if _seen(source.cpu) == _seen(target.cpu):
             return ""
         return (
-            f"cpu: {record.name} has the CPU of its host, and that of {target.name} is another: "
-            f"use --offline, or blixard vm update {record.name} --platform current and a restart"
+            f"cpu: {record.name} uses its host's CPU, and {target.name} has a different CPU: use "
+            f"--offline, or run blixard vm update {record.name} --platform current and restart "
+            "the VM"
         )
     if kind_of(source) != kind_of(target):
         return (
-            f"cpu: {source.name} has one of {source.cpu.vendor}, {target.name} one of "
-            f"{target.cpu.vendor}: use --offline"
+            f"cpu: the CPU vendor is {source.cpu.vendor} on {source.name} and {target.cpu.vendor} "
+            f"on {target.name}: use --offline"
         )
     lacks = _lacks(cpu, target.cpu)
-    return f"cpu: {target.name} cannot run {record.name}, {lacks}: use --offline" if lacks else ""
+    return (
+        f"cpu: {target.name} cannot run {record.name}, because {lacks}: use --offline"
+        if lacks
+        else ""
+    )
 
 
 def _seen(cpu: HostCpu) -> HostCpu:

@@ -26,22 +26,31 @@ def on_cordon(state: ClusterState, node: str) -> Iterator[str]:
     """Yield warnings about the replicas that stay on a cordoned or drained node."""
     if vms := replicated_on(state, node):
         yield (
-            f"node {node} keeps its replicas of {named(vm.name for vm in vms)}. A failover to it "
-            f"{_needs(state)} while it is cordoned, and is impossible while its host is down"
+            f"node {node} keeps its replicas of {named(vm.name for vm in vms)}. A failover to "
+            f"this node {_needs(state)} while the node is cordoned, and is impossible while its "
+            "host is down"
         )
     if last := last_copies(state, node):
-        yield f"node {node} may have the last copy of {named(last)}: keep its disks"
+        yield (
+            f"node {node} may have the only remaining data of {named(last)}: do not erase its disks"
+        )
 
 
 def on_removal(state: ClusterState, node: str) -> Iterator[str]:
     """Yield warnings about the VMs that lose a replica when a node leaves the cluster."""
     if last := last_copies(state, node):
-        yield f"node {node} may have had the last copy of {named(last)}"
+        yield f"node {node} may have had the only remaining data of {named(last)}"
     vms = [vm for vm in replicated_on(state, node) if vm.name not in last]
     if bare := [vm.name for vm in vms if _is_only_replica(vm, node)]:
-        yield f"no replica of {named(bare)} is left until another node has received the disks"
+        yield (
+            f"no replica of {named(bare)} remains until the disks have been replicated to another "
+            "node"
+        )
     if others := [vm.name for vm in vms if not _is_only_replica(vm, node)]:
-        yield f"the replicas of {named(others)} on node {node} are dropped; other nodes have more"
+        yield (
+            f"the replicas of {named(others)} on node {node} are dropped; replicas on other nodes "
+            "remain"
+        )
 
 
 def on_migration(vm: VmRecord, target: str) -> Iterator[str]:
@@ -49,8 +58,8 @@ def on_migration(vm: VmRecord, target: str) -> Iterator[str]:
     if has_replica_on(vm, target):
         left = "no replica" if _is_only_replica(vm, target) else "one replica fewer"
         yield (
-            f"the migration drops the replica on node {target}: VM {vm.name} has {left} until "
-            "another node has received its disks"
+            f"the migration drops the replica on node {target}: VM {vm.name} has {left} until its "
+            "disks have been replicated to another node"
         )
 
 
@@ -58,8 +67,8 @@ def on_plan(state: ClusterState, steps: Iterable[StepRecord]) -> Iterator[str]:
     """Like `on_migration`, with one warning for all steps of a plan."""
     if names := [step.name for step in steps if has_replica_on(state.vms[step.vm], step.target)]:
         yield (
-            f"the target of {named(names)} stores the VM's replica. The migration drops that "
-            "replica, and all disks are replicated again"
+            f"the migration target of {named(names)} stores the VM's replica. The migration drops "
+            "that replica, and all disks are replicated again"
         )
 
 
@@ -67,7 +76,7 @@ def cordoned_replicas(state: ClusterState, vm: VmRecord) -> Iterator[str]:
     """Yield a status note for each replica that a failover without force would not use."""
     for replica in vm.kept_standbys:
         if replica.is_whole and replica.node != vm.node and replica.node in state.cordons:
-            yield f"node {replica.node} is cordoned: a failover to it {_needs(state)}"
+            yield f"node {replica.node} is cordoned: a failover to this node {_needs(state)}"
 
 
 def has_replica_on(vm: VmRecord, node: str) -> bool:
@@ -81,4 +90,6 @@ def _is_only_replica(vm: VmRecord, node: str) -> bool:
 
 
 def _needs(state: ClusterState) -> str:
-    return "needs force" if state.level >= INTEGRITY_LEVEL else "needs 'blixard node uncordon'"
+    return (
+        "requires force" if state.level >= INTEGRITY_LEVEL else "requires 'blixard node uncordon'"
+    )

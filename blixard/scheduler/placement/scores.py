@@ -202,5 +202,5 @@ def described(state: ClusterState, vm: VmRecord, node: str) -> str:
     for sha256 in dict.fromkeys(sha256 for _, sha256 in vm.images):
         image = state.image_by_content(sha256)
         if image is not None and node not in sources_of(state, sha256):
-            parts.append(f"fetches the image {image.key} first ({format_bytes(image.size_bytes)})")
+            parts.append(f"must first fetch image {image.key} ({format_bytes(image.size_bytes)})")
     return ", ".join(parts)

@@ -31,8 +31,9 @@ from blixard.state.placement import capacity
 from blixard.state.placement.cordons import why_cordoned
 
 _STARTED_UNSEEN = (
-    "the guest was off when node {node} last answered, and the replica has all that it wrote until "
-    "then. Later writes are lost only if it was started there since, as by 'vm start --alone'"
+    "the guest was stopped when node {node} was last reachable, and the replica has all writes up "
+    "to that time. Later writes are lost only if the guest has since been started on that node, "
+    "for example with 'vm start --alone'"
 )
 
 
@@ -94,7 +95,9 @@ def plan_recovery(
         off_since = current and not host_is_off
         return Planned(body, replace(told(new), notes=notes, off_since=off_since))
     older = ", ".join(replica.node for replica in copies[len(refusals) :])
-    why = "; ".join(refusals) + (f". Other copies, taken by name, are on {older}" if older else "")
+    why = "; ".join(refusals) + (
+        f". Other replicas, which you can select by node name, are on {older}" if older else ""
+    )
     forceable = any(not any(o.grave for o in against) for _, _, against in candidates)
     raise BlixardError(
         Code.FAILED_PRECONDITION,
@@ -106,7 +109,7 @@ def plan_recovery(
 
 def told(vm: VmRecord) -> VmRecovery:
     """Return the summary of the failover that brought a VM to its current node."""
-    assert vm.recovery, "it had one"
+    assert vm.recovery, "the VM has failed over"
     return VmRecovery(
         name=vm.name,
         source=vm.recovery.source,
@@ -128,14 +131,14 @@ def _copies(
     if not whole:
         fenced = " --host-is-off" if host_is_off else ""
         why = (
-            f"VM {vm.name} has no whole copy on another node. If it has a backup, restore that: "
-            f"blixard vm backup restore {vm.name} --replace{fenced}"
+            f"VM {vm.name} has no complete replica on another node. If the VM has a backup, "
+            f"restore it: blixard vm backup restore {vm.name} --replace{fenced}"
         )
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
     if found := [replica for replica in whole if node in {"", replica.node}]:
         return found
     where = ", ".join(replica.node for replica in whole)
-    why = f"node {node} has no whole copy of VM {vm.name}: look on {where}"
+    why = f"node {node} has no complete replica of VM {vm.name}: choose from {where}"
     raise BlixardError(Code.FAILED_PRECONDITION, why, field="node")
 
 
@@ -155,8 +158,8 @@ def _objections(state: ClusterState, vm: VmRecord, new: VmRecord) -> Iterator[Ob
     for refusal in between(new, state.nodes[vm.node], target, on=False).refusals:
         yield Objection(refusal.message, "node")
     if new.spec.most_memory_mib > target.memory_mib:
-        needs = f"VM {vm.name} needs {new.spec.most_memory_mib} MiB"
-        yield Objection(f"{needs}, and node {target.name} has {target.memory_mib}", "node")
+        needs = f"VM {vm.name} needs {new.spec.most_memory_mib} MiB of memory"
+        yield Objection(f"{needs}, and node {target.name} has {target.memory_mib} MiB", "node")
     if why := capacity.why_no_memory(state, new.node, new):
         yield Objection(why, "node", grave=state.placement_rules.enforced)
 
@@ -165,19 +168,22 @@ def _notes(state: ClusterState, vm: VmRecord, new: VmRecord, copy: StandbyRecord
     """Yield notes on the differences and losses that the VM has on its new node."""
     for other in newest(state, vm):
         if other.taken_at_ms > copy.taken_at_ms:
-            silent = ", which does not answer" if why_unknown(state, other.node) else ""
-            yield f"a newer copy is on {other.node}{silent}"
+            silent = ", which is unreachable" if why_unknown(state, other.node) else ""
+            yield f"a newer replica is on {other.node}{silent}"
     for disk in vm.spec.disks:
         if disk not in new.spec.disks:
-            yield f"volume {disk.volume} is not in the copy: it is detached, and stays on {vm.node}"
+            yield (
+                f"volume {disk.volume} is not in the replica: the volume is detached and stays on "
+                f"{vm.node}"
+            )
     if vm.kept_snapshots:
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
-        yield f"snapshots are not in a copy: the VM no longer has {names}"
+        yield f"replicas do not include snapshots: the VM loses {names}"
     for was, now in ((vm.spec.cdrom, new.spec.cdrom), (vm.spec.drivers, new.spec.drivers)):
         if was != now:
-            yield f"no other node has the disc {was}: it is taken out of the drive"
+            yield f"no other node has the CD-ROM image {was}: the disc is ejected"
     if vm.moving:
-        yield f"its move ends (operation {vm.moving})"
+        yield f"the VM's migration ends (operation {vm.moving})"
     taken = taken_at(state, new, new.node)
     yield from between(
         new, state.nodes[vm.node], state.nodes[new.node], taken=taken, on=False

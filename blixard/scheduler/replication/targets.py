@@ -68,15 +68,15 @@ def remark(state: ClusterState, vm: VmRecord) -> str:
         reasons = _reasons(state, vm, others)
         if reasons is None:
             return ""  # the VM's node is about to choose a replica node
-        more = "no other node" if not nodes else "no further node"
-        return f"{more} can keep a copy" + (f": {'; '.join(reasons)}" if reasons else "")
+        more = "no other node" if not nodes else "no additional node"
+        return f"{more} can store a replica" + (f": {'; '.join(reasons)}" if reasons else "")
     here = _place(state, vm.node)
     near = [node for node in nodes if _place(state, node) == here]
     if not near:
         return ""
     if not any(here) and _has_one_zone(state):
-        return "the nodes have no zones, so the copies may fail together with the VM"
-    return f"{', '.join(near)} is in the same zone as {vm.node}, and may fail together with it"
+        return "the nodes have no zone labels, so the replicas may fail together with the VM"
+    return f"{', '.join(near)} is in the same zone as {vm.node}, so one outage can affect both"
 
 
 def _reasons(state: ClusterState, vm: VmRecord, nodes: Iterator[str]) -> list[str] | None:
@@ -164,7 +164,10 @@ def _why_not_run(state: ClusterState, vm: VmRecord, node: str) -> str:
     """Return why the VM could never start on the node; '' if it could."""
     record = state.nodes[node]
     if vm.spec.most_memory_mib > record.memory_mib:
-        return f"node {node} has {record.memory_mib} MiB, the VM needs {vm.spec.most_memory_mib}"
+        return (
+            f"node {node} has {record.memory_mib} MiB of memory, and the VM needs "
+            f"{vm.spec.most_memory_mib} MiB"
+        )
     for nic in vm.spec.nics:
         if nic.network not in record.all_networks:
             return f"there is no network {nic.network} on node {node}"

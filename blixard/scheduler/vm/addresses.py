@@ -100,7 +100,7 @@ def _check(state: ClusterState, node: NodeRecord, uuid: str, address: str, field
     if not node.nat_subnet:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"node {node.name} has not said yet which addresses its network nat has: try again",
+            f"node {node.name} has not reported the subnet of network nat yet: try again",
             field=field,
             retry_after=1.0,
         )
@@ -108,15 +108,17 @@ def _check(state: ClusterState, node: NodeRecord, uuid: str, address: str, field
         first, last = guests(node.nat_subnet)
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{address} is not for guests on network nat of node {node.name}: take one from "
-            f"{first} to {last}",
+            f"{address} is outside the guest range of network nat on node {node.name}: choose an "
+            f"address from {first} to {last}",
             field=field,
         )
     if any(others(state, address, uuid)) or address in _leased(state, node.name, uuid):
         other = state.vm_of_address(address)
-        whose = f"VM {other.name} has it" if other is not None and other.name else "it is taken"
+        whose = (
+            f"in use by VM {other.name}" if other is not None and other.name else "already in use"
+        )
         raise BlixardError(
             Code.ALREADY_EXISTS,
-            f"{address} is not free, {whose}: leave it out, and one that is free is drawn",
+            f"{address} is {whose}: omit the address to have a free one assigned",
             field=field,
         )

@@ -89,7 +89,11 @@ def _cloning(
     if not not_plain and not wish.from_snapshot:
         return UNSET
     if not_yet := why_not_yet(state, c.CLONING_LEVEL):
-        reason = f"{not_plain}; for now, since {not_yet}" if not wish.from_snapshot else not_yet
+        reason = (
+            f"{not_plain}; this limit applies because {not_yet}"
+            if not wish.from_snapshot
+            else not_yet
+        )
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
     if wish.from_snapshot and find(source, wish.from_snapshot) is None:
         names = ", ".join(snapshot.name for snapshot in source.kept_snapshots) or "none"
@@ -135,8 +139,8 @@ def _disks(
         if 0 < disk.size_mib < original.size_mib:
             raise invalid(
                 f"spec.disks[{place}].size_mib",
-                f"{disk.size_mib} MiB is smaller than volume {original.volume}, "
-                f"{original.size_mib} MiB: a copy of it can only be longer",
+                f"{disk.size_mib} MiB is smaller than volume {original.volume} "
+                f"({original.size_mib} MiB): a cloned volume cannot be smaller than its source",
             )
         found.append(replace(disk, size_mib=disk.size_mib or original.size_mib))
         copies[disk.volume] = original.volume
@@ -145,19 +149,23 @@ def _disks(
 
 def _check_names(state: ClusterState, source: VmRecord, disks: tuple[DiskSpec, ...]) -> None:
     if len(disks) < len(source.spec.disks):
-        message = f"two volumes of VM {source.name} would have copies of one name: list the disks"
+        message = (
+            f"the copies of two volumes of VM {source.name} would have the same name: list the "
+            "clone's disks explicitly"
+        )
         raise BlixardError(Code.FAILED_PRECONDITION, message, field="spec.disks")
     try:
         validate.disks(disks, "spec.disks")
     except BlixardError as error:
-        problem = f"the copies of volumes are named after it, and {error.message}"
-        raise invalid("spec.name", f"{problem}; take a shorter name") from error
+        problem = f"copied volumes are named after the clone, and {error.message}"
+        raise invalid("spec.name", f"{problem}; choose a shorter name") from error
     for disk in disks:
         if disk.volume in state.volumes:
             raise BlixardError(
                 Code.ALREADY_EXISTS,
-                f"volume {disk.volume} exists already, and a copy would have its name: delete it, "
-                "or list the clone's disks to have it attached as it is",
+                f"volume {disk.volume} already exists, and a copied volume would have the same "
+                "name: delete the volume, or list it among the clone's disks to attach it "
+                "unchanged",
                 field="spec.disks",
             )
 
@@ -165,14 +173,14 @@ def _check_names(state: ClusterState, source: VmRecord, disks: tuple[DiskSpec, .
 def _unquiet(source: VmRecord, wish: Wish) -> tuple[str, ...]:
     """Return a warning if the clone's disks will only be crash-consistent."""
     if snapshot := find(source, wish.from_snapshot):
-        why = f"snapshot {snapshot.name} is of a guest that was on" if snapshot.memory else ""
+        why = f"snapshot {snapshot.name} was taken of a running guest" if snapshot.memory else ""
     elif source.state in OFF:
         why = ""
     elif source.state is VmState.PAUSED:
         why = f"VM {source.name} is paused"
     else:
         why = "" if source.report.agent_connected else f"VM {source.name} has no guest agent"
-    return (f"{why}: the clone finds its disks as after a power cut",) if why else ()
+    return (f"{why}: the clone's disks are only crash-consistent",) if why else ()
 
 
 def _inherited(source: VmRecord, wish: Wish) -> VmSpec:
@@ -207,7 +215,8 @@ def _check_image(source: VmRecord, wish: Wish) -> None:
     if "image" in wish.given and wanted not in {*have, f"sha256:{source.image_sha256}"}:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"a clone of {source.name} has its disk, which was made from {source.image}",
+            f"a clone cannot have a different image: it copies the disk of {source.name}, which "
+            f"was created from {source.image}",
             field="spec.image",
         )
 
@@ -218,7 +227,7 @@ def _disk_bytes(source: VmRecord, clone: VmRecord) -> int:
     if clone.disk_bytes < source.disk_bytes:
         raise invalid(
             "spec.disk_mib",
-            f"{clone.spec.disk_mib} MiB is smaller than the disk of {source.name}, "
-            f"{source.spec.disk_mib} MiB: a copy of it can only be longer",
+            f"{clone.spec.disk_mib} MiB is smaller than the disk of {source.name} "
+            f"({source.spec.disk_mib} MiB): a cloned disk cannot be smaller than its source",
         )
     return clone.disk_bytes

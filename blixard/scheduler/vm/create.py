@@ -32,7 +32,7 @@ def outlined(state: ClusterState, wish: Wish) -> VmRecord:
     if wish.state is DesiredState.PAUSED:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {wish.spec.name} does not exist yet: only a VM that runs can be paused",
+            f"VM {wish.spec.name} does not exist yet: only a running VM can be paused",
             field="state",
         )
     image = find_image(state, wish.spec.image, "spec.image", wish.tenant)
@@ -123,7 +123,7 @@ def _disk_bytes(spec: VmSpec, image: ImageRecord) -> int:
     if spec.disk_mib * MIB < image.virtual_size_bytes:
         raise invalid(
             "spec.disk_mib",
-            f"{spec.disk_mib} MiB is smaller than image {image.key}: "
-            f"at least {-(-image.virtual_size_bytes // MIB)} MiB",
+            f"{spec.disk_mib} MiB is smaller than image {image.key}: use at least "
+            f"{-(-image.virtual_size_bytes // MIB)} MiB",
         )
     return spec.disk_mib * MIB

@@ -60,7 +60,7 @@ def media(
             if not disk.size_mib:
                 raise BlixardError(
                     Code.NOT_FOUND,
-                    f"there is no volume {disk.volume}: give size_mib to have it made",
+                    f"there is no volume {disk.volume}: set size_mib to create it",
                     field=f"{field}.volume",
                 )
             volume = _new(disk.volume, disk.size_mib, node)
@@ -114,7 +114,7 @@ def plan_volume(
         return _absent(volume)
     if volume is None:
         if not size_mib:
-            raise invalid("size_mib", f"missing: volume {name} does not exist yet")
+            raise invalid("size_mib", f"missing: required because volume {name} does not exist yet")
         fresh = _new(name, size_mib, node)
         return VolumePlan(c.CreateVolume(volume=fresh), None, fresh, ("create",))
     _check_kept(volume, "name")
@@ -141,8 +141,8 @@ def _check_replica_kept(record: VmRecord, spec: VmSpec) -> None:
         if damage.volume not in attached:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"volume {damage.volume} is damaged, and detaching it would delete its good "
-                f"replica: run blixard vm recover {record.name}, or give up the replica with "
+                f"volume {damage.volume} is damaged, and detaching it would delete its intact "
+                f"replica: run blixard vm recover {record.name}, or discard the replica with "
                 "--copies 0",
                 field="spec.disks",
             )
@@ -153,14 +153,14 @@ def _check_free(volume: VolumeRecord, holder: VmRecord | None, node: str, field:
     if volume.node != node:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"volume {volume.name} is on node {volume.node}, and the VM on {node}",
+            f"volume {volume.name} is on node {volume.node}, but the VM is on node {node}",
             field=field,
         )
     if holder is not None:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {holder.name} has volume {volume.name}, or its guest has not let go of it: "
-            "detach it there first",
+            f"volume {volume.name} is attached to VM {holder.name}, or that guest has not "
+            "released it yet: detach the volume first",
             field=field,
         )
 
@@ -169,7 +169,7 @@ def _check_kept(volume: VolumeRecord, field: str) -> None:
     if volume.deleting:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"volume {volume.name} is being deleted: wait until it is gone",
+            f"volume {volume.name} is being deleted: wait until the deletion has finished",
             field=field,
             retry_after=1.0,
         )
@@ -179,8 +179,8 @@ def _check_growth(volume: VolumeRecord, size_mib: int, field: str) -> None:
     if size_mib < volume.size_mib:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{size_mib} MiB is smaller than volume {volume.name}, {volume.size_mib} MiB: "
-            "a volume only grows",
+            f"{size_mib} MiB is smaller than volume {volume.name} ({volume.size_mib} MiB): a "
+            "volume cannot shrink",
             field=field,
         )
 
@@ -206,7 +206,8 @@ def _disc(
     if image.format is not ImageFormat.RAW:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"image {image.key} is {image.format.value}: a CD-ROM is a raw image, an ISO file",
+            f"image {image.key} has format {image.format.value}: a CD-ROM requires a raw image "
+            "(an ISO file)",
             field=field,
         )
     check_at_hand(state, image, node, field)
@@ -221,9 +222,9 @@ def why_not_fetched(state: ClusterState, image: ImageRecord, node: str) -> str:
         if source != node and source in state.nodes
     }
     if state.level < c.PLACING_LEVEL or not sources:
-        return "no other node can give it"
+        return "no other node can provide the image"
     if node in state.nodes and not state.nodes[node].shares_images:
-        return "p2p.enable_image_sharing is false there"
+        return "p2p.enable_image_sharing is false on that node"
     if not any(state.nodes[source].shares_images for source in sources):
         return f"p2p.enable_image_sharing is false on {', '.join(sorted(sources))}"
     return ""
@@ -238,14 +239,14 @@ def check_at_hand(state: ClusterState, image: ImageRecord, node: str, field: str
     if node in image.damaged_on:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"image {image.key} is damaged on node {node}: import the same file again as "
-            f"{image.key}, which replaces it (its sha256 is {image.sha256})",
+            f"image {image.key} is damaged on node {node}: to replace it, import the same file "
+            f"again as {image.key} (sha256 {image.sha256})",
             field=field,
         )
     raise BlixardError(
         Code.FAILED_PRECONDITION,
-        f"image {image.key} is not on node {node} and cannot be fetched, for {reason}: "
-        "import it there too",
+        f"image {image.key} is not on node {node} and cannot be fetched, because {reason}: import "
+        "the image on that node too",
         field=field,
     )
 
@@ -261,8 +262,8 @@ def check_unmoved(state: ClusterState, record: VmRecord, reference: str) -> None
     if reference == record.image and image is not None and image.sha256 != record.image_sha256:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {record.name} was made when image {reference} had another content (sha256 "
-            f"{record.image_sha256}): delete the VM and create it again, or leave the image out",
+            f"image {reference} had different content when VM {record.name} was created (sha256 "
+            f"{record.image_sha256}): delete the VM and create it again, or omit the image",
             field="spec.image",
         )
 
@@ -286,8 +287,8 @@ def find_image(state: ClusterState, reference: str, field: str, tenant: str) -> 
         if found is None and (other := state.newest_image(name)) is not None:
             raise BlixardError(
                 Code.NOT_FOUND,
-                f"tenant {tenant} has no image {name}, and none is shared: to use that of tenant "
-                f"{other.owner}, write {other.key}",
+                f"tenant {tenant} has no image {name}, and no shared image has that name: to use "
+                f"the image of tenant {other.owner}, specify {other.key}",
                 field=field,
             )
     if found is None:

@@ -43,12 +43,15 @@ def preset(spec: VmSpec, given: frozenset[str]) -> VmSpec:
 def check(spec: VmSpec) -> None:
     """Check that the devices are compatible. :raises BlixardError: INVALID_ARGUMENT."""
     if spec.secure_boot and spec.firmware is not Firmware.UEFI:
-        raise invalid("spec.secure_boot", "needs firmware uefi: give that, or turn secure_boot off")
+        raise invalid(
+            "spec.secure_boot", "requires UEFI: set firmware to uefi, or turn secure_boot off"
+        )
     for place, disk in enumerate(spec.disks):
         if disk.read_only and spec.disk_bus is DiskBus.SATA:
             raise invalid(
                 f"spec.disks[{place}].read_only",
-                "a SATA disk cannot be read-only: leave that out, or take disk_bus scsi or virtio",
+                "a SATA disk cannot be read-only: omit read_only, or set disk_bus to scsi or "
+                "virtio",
             )
 
 
@@ -62,17 +65,21 @@ def check_change(record: VmRecord, spec: VmSpec, *, runs_on: bool) -> None:
     if had.tpm and not spec.tpm:
         raise _refused(
             "tpm",
-            f"the keys in the TPM of {record.name} would be lost: clone it with tpm off for a VM "
-            "without one",
+            f"the keys in the TPM of {record.name} would be lost: to get a VM without a TPM, "
+            "clone this VM with tpm off",
         )
     if spec.tpm and not had.tpm and record.kept_snapshots:
         raise _refused(
-            "tpm", f"VM {record.name} has snapshots, which would hold no TPM: delete them first"
+            "tpm",
+            f"VM {record.name} has snapshots, which would contain no TPM state: delete the "
+            "snapshots first",
         )
     plugged = {disk.volume for disk in had.disks} != {disk.volume for disk in spec.disks}
     if plugged and runs_on and had.disk_bus is spec.disk_bus is DiskBus.SATA:
         raise _refused(
-            "disks", f"SATA disks are not plugged while a guest runs: stop {record.name} first"
+            "disks",
+            "SATA disks cannot be attached or detached while the guest is running: stop "
+            f"{record.name} first",
         )
 
 
@@ -84,8 +91,8 @@ def check_clone(source: VmRecord, given: frozenset[str]) -> None:
     if source.spec.tpm and "tpm" not in given:
         raise _refused(
             "tpm",
-            f"a clone does not get the keys in the TPM of {source.name}, so that BitLocker asks "
-            "for its recovery key: say tpm on for a new, empty TPM, or off for none",
+            f"a clone does not inherit the keys in the TPM of {source.name}, so BitLocker will "
+            "ask for its recovery key: set tpm on for a new, empty TPM, or off for no TPM",
         )
 
 

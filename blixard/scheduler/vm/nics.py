@@ -89,10 +89,10 @@ def check(
             )
         other = state.vm_of_mac(nic.mac)
         if other is not None and (record is None or other.uuid != record.uuid):
-            whose = f"the address of an interface of VM {other.name}" if other.name else "taken"
+            whose = f"in use by VM {other.name}" if other.name else "taken"
             raise BlixardError(
                 Code.ALREADY_EXISTS,
-                f"{nic.mac} is {whose}: leave it out, and one that is free is drawn",
+                f"{nic.mac} is {whose}: omit the MAC address to have a free one assigned",
                 field=f"spec.nics[{place}].mac",
             )
 
@@ -107,6 +107,7 @@ def _check_forwards(state: ClusterState, have: Sequence[NicSpec], nics: Sequence
     whom = f"VM {other.name}" if state.vm(other.name) else "another VM"  # not another tenant's name
     raise BlixardError(
         Code.ALREADY_EXISTS,
-        f"port {port} is forwarded to {whom}, and is one VM's on all nodes: take another",
+        f"port {port} is already forwarded to {whom}, and forwarded ports are unique across the "
+        "cluster: choose another port",
         field=f"spec.nics[{place}].forwards",
     )

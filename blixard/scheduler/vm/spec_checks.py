@@ -29,7 +29,8 @@ def check_fits(node: NodeRecord, spec: VmSpec) -> None:
     if spec.most_memory_mib > node.memory_mib:
         raise BlixardError(
             Code.RESOURCE_EXHAUSTED,
-            f"{spec.most_memory_mib} MiB do not fit: node {node.name} has {node.memory_mib} MiB",
+            f"{spec.most_memory_mib} MiB of memory do not fit: node {node.name} has "
+            f"{node.memory_mib} MiB",
             field="spec.max_memory_mib" if spec.max_memory_mib else "spec.memory_mib",
         )
 
@@ -49,5 +50,5 @@ def check_limits(spec: VmSpec, given: frozenset[str]) -> None:
         if not limit or have <= limit:
             continue
         if limit_name in given:
-            raise invalid(f"spec.{limit_name}", f"{limit} is less than {name}, {have}")
-        raise invalid(f"spec.{name}", f"{have} is more than {limit_name}, {limit}: raise both")
+            raise invalid(f"spec.{limit_name}", f"{limit} is less than {name} ({have})")
+        raise invalid(f"spec.{name}", f"{have} exceeds {limit_name} ({limit}): raise both")

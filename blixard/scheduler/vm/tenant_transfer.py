@@ -45,8 +45,8 @@ def handed_over(state: ClusterState, record: VmRecord, new: Media, tenant: str) 
     return Handover(
         (f"move to tenant {tenant}{along}",),
         tuple(
-            f"image {image.key} stays with tenant {image.owner}, whose other VMs need it: {tenant} "
-            f"does not see it, and cannot clone VM {record.name} before it is shared"
+            f"image {image.key} stays with tenant {image.owner}, whose other VMs need it: until "
+            f"the image is shared, tenant {tenant} cannot see it and cannot clone VM {record.name}"
             for image in tenant_transfer.images_left(state, vm, tenant)
         ),
     )

@@ -83,8 +83,10 @@ class _Order:
 _ON = frozenset({VmState.RUNNING, VmState.STARTING, VmState.MIGRATING})
 
 _UPDATES = {
-    "user_data": "update user_data, which cloud-init reads at a first boot alone: after "
-    "'cloud-init clean' in a guest that has booted, the next one is that"
+    "user_data": (
+        "update user_data, which cloud-init reads only at first boot: if the guest has already "
+        "booted, run 'cloud-init clean' in the guest and reboot"
+    )
 }
 """Action texts for updates whose effect is not obvious from the field name."""
 
@@ -152,7 +154,7 @@ def delete(record: VmRecord | None, wish: Wish) -> Plan:
 
 def taken(vm: VmRecord, field: str) -> BlixardError:
     """Return the error for a name that this VM already has."""
-    being = "is being deleted" if vm.deleting else "exists already"
+    being = "is being deleted" if vm.deleting else "already exists"
     return BlixardError(Code.ALREADY_EXISTS, f"VM {vm.name} {being}", field=field)
 
 
@@ -161,7 +163,7 @@ def change(state: ClusterState, record: VmRecord, wish: Wish) -> Plan:
     if record.deleting:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {record.name} is being deleted: wait until it is gone",
+            f"VM {record.name} is being deleted: wait until the deletion has finished",
             field="spec.name",
             retry_after=1.0,
         )
@@ -181,14 +183,14 @@ def change(state: ClusterState, record: VmRecord, wish: Wish) -> Plan:
         if change_of(field, record.spec, spec) is Change.NEVER:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"cannot change on an existing VM: delete {record.name} and create it again",
+                f"cannot be changed on an existing VM: delete {record.name} and create it again",
                 field=f"spec.{field.name}",
             )
     if spec.disk_mib < record.spec.disk_mib:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{spec.disk_mib} MiB is smaller than the disk of {record.name}, "
-            f"{record.spec.disk_mib} MiB: a disk only grows",
+            f"{spec.disk_mib} MiB is smaller than the disk of {record.name} "
+            f"({record.spec.disk_mib} MiB): a disk cannot shrink",
             field="spec.disk_mib",
         )
     if reason := why_not_other_disks(record, spec):
@@ -361,7 +363,8 @@ def reverting(record: VmRecord, snapshot: str) -> BlixardError:
     """Return the error for a request that conflicts with a pending snapshot revert."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"VM {record.name} is being reverted to snapshot {snapshot}: wait until it is",
+        f"VM {record.name} is being reverted to snapshot {snapshot}: wait until the revert has "
+        "finished",
         field="name",
         retry_after=1.0,
     )
@@ -378,6 +381,6 @@ def _reset(record: VmRecord) -> _Order | None:
 def _not_on(record: VmRecord, done: str) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"VM {record.name} is {record.state}: only a VM that runs can be {done}",
+        f"VM {record.name} is {record.state}: only a running VM can be {done}",
         field="state",
     )

@@ -65,9 +65,9 @@ class Link:
         event = decode(line)
         wanted = self.sequence + 1
         if event.sequence != wanted:
-            raise Broken(f"record {event.sequence} stands where record {wanted} belongs")
+            raise Broken(f"found record {event.sequence} where record {wanted} was expected")
         if event.previous != self.hash:
-            raise Broken(f"record {wanted} does not follow from the record before it")
+            raise Broken(f"record {wanted} does not contain the hash of the previous record")
         self.sequence, self.hash = event.sequence, event.hash
         self.index = max(self.index, event.index)
         return event
@@ -80,8 +80,8 @@ def decode(line: bytes) -> AuditEvent:
     """
     stated, _, data = line.partition(b" ")
     if hashlib.sha256(data).hexdigest().encode() != stated:
-        raise Broken("the line does not match its own hash: it was edited")
+        raise Broken("the line does not match its hash: it was edited")
     try:
         return replace(_decoder.decode(data), hash=stated.decode())
     except msgspec.DecodeError as error:
-        raise Broken(f"the line is no audit record: {error}") from error
+        raise Broken(f"the line is not an audit record: {error}") from error

@@ -78,7 +78,7 @@ class ChainFiles:
                 link = Link(event.sequence, event.hash, max(head.index, event.index))
                 break
         if link.sequence < head.sequence:
-            raise self._damaged(f"it ends with record {link.sequence} of {head.sequence}")
+            raise self._damaged(f"the chain ends at record {link.sequence} of {head.sequence}")
         self._link = link
         self._path = paths[-1] if paths else None
         self._size = 0 if self._path is None else self._path.stat().st_size
@@ -127,8 +127,8 @@ class ChainFiles:
         return BlixardError(
             Code.FAILED_PRECONDITION,
             f"{self._directory}: the audit chain {self._name} is broken: {what}. Keep a copy and "
-            "find out why; then restore the directory from a backup, or move it away: a new "
-            "chain begins, and says what it lacks",
+            "investigate the cause. Then restore the directory from a backup, or move it away to "
+            "start a new chain, which records the gap",
         )
 
 
@@ -198,14 +198,14 @@ def verify(directory: Path, name: str, archives: Sequence[Path] = ()) -> AuditCh
         problem = str(error)
     else:
         if head is None:
-            problem = f"{name}.head is missing: whether records are missing is not known"
+            problem = f"{name}.head is missing: cannot determine whether records are missing"
         elif last.sequence < head.sequence:
             problem = (
-                f"record {last.sequence + 1} is missing: the chain was cut; "
-                f"it had {head.sequence} records"
+                f"record {last.sequence + 1} is missing: the chain was truncated; it had "
+                f"{head.sequence} records"
             )
         elif at_head != head.hash:
-            problem = f"record {head.sequence} is not the one that {name}.head names"
+            problem = f"record {head.sequence} does not match the hash in {name}.head"
     return AuditChain(
         name=name,
         sequence=last.sequence,

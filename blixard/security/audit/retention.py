@@ -58,7 +58,7 @@ def prune(directory: Path, name: str, paths: Sequence[Path], keep_bytes: int) ->
     try:
         _prune(directory, name, paths, keep_bytes)
     except (OSError, BlixardError, Broken) as error:
-        _log.error("cannot remove the oldest audit records of %s: %s", name, error)
+        _log.error("failed to remove the oldest audit records of %s: %s", name, error)
 
 
 def _prune(directory: Path, name: str, paths: Sequence[Path], keep_bytes: int) -> None:

@@ -136,7 +136,7 @@ class Trail:
         with self._handing:
             self._index = max(self._index, index)
         self.flush()
-        assert self._changes.index >= index, "a snapshot is of entries that were applied"
+        assert self._changes.index >= index, "a snapshot covers only applied entries"
 
     def read(self) -> Iterator[AuditEvent]:
         """Return the records of both chains, merged by time. Blocking.

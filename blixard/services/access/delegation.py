@@ -47,8 +47,8 @@ def check_role(maker: Principal, role: Role) -> None:
     if maker.tenants and (maker.role is None or not policy.reaches(maker.role, role)):
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"{maker.describe()} makes and revokes no token with role {role.value}, which may do "
-            "more than its own",
+            f"{maker.describe()} cannot create or revoke a token with role {role.value}, which "
+            "has more permissions than its own role",
             field="role",
         )
 
@@ -67,21 +67,21 @@ def made(state: ClusterState, maker: Principal, new: TokenRecord, now_ms: int) -
     if others := sorted(set(tenants) - set(maker.tenants)):
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"{maker.describe()} may act for {', '.join(maker.tenants)} alone, not for "
+            f"{maker.describe()} may act only for {', '.join(maker.tenants)}, not for "
             f"{', '.join(others)}",
             field="tenants",
         )
     if new.delegated is True:
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"{maker.describe()} cannot delegate further: that takes an admin's token without "
-            "tenants",
+            f"{maker.describe()} cannot create delegated tokens: that requires an admin token "
+            "that is not limited to tenants",
             field="delegated",
         )
     if _in_policies(state, new.name):
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"the cluster's policies speak of {new.name}: choose another name",
+            f"the cluster's policies refer to {new.name}: choose another name",
             field="name",
         )
     end_ms = _end_ms(state, maker, now_ms)
@@ -89,7 +89,8 @@ def made(state: ClusterState, maker: Principal, new: TokenRecord, now_ms: int) -
         end = datetime.fromtimestamp(end_ms / 1000, UTC)
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"{maker.describe()} ends on {end:%Y-%m-%d %H:%M} UTC, and what it makes ends no later",
+            f"{maker.describe()} expires on {end:%Y-%m-%d %H:%M} UTC, and cannot create a token "
+            "that expires later",
             field="ttl_seconds",
         )
     return replace(new, tenants=tenants, expires_at_ms=new.expires_at_ms or end_ms)
@@ -100,7 +101,10 @@ def told(state: ClusterState, maker: Principal, new: TokenRecord, refusal: Outco
     seen = (token for token in state.tokens.values() if known(token, maker.tenants))
     if any(token.name == new.name for token in seen):
         return refusal
-    why = f"the name {new.name} is taken: names are the whole cluster's, choose another"
+    why = (
+        f"the name {new.name} is already in use: token names are unique across the cluster, so "
+        "choose another name"
+    )
     return replace(refusal, message=why)
 
 
@@ -119,4 +123,4 @@ def _end_ms(state: ClusterState, maker: Principal, now_ms: int) -> int:
         valid = not token.revoked and (not token.expires_at_ms or now_ms < token.expires_at_ms)
         if token.name == maker.name and valid:
             return token.expires_at_ms
-    raise BlixardError(Code.UNAUTHENTICATED, f"{maker.describe()} has ended")
+    raise BlixardError(Code.UNAUTHENTICATED, f"{maker.describe()} has expired or was revoked")

@@ -31,12 +31,14 @@ TOKEN_NAME_MAX = 128
 
 def _tenants(value: tuple[str, ...], field: str) -> None:
     if len(value) > TOKEN_TENANTS_MAX:
-        raise invalid(field, f"{len(value)} are too many: at most {TOKEN_TENANTS_MAX}")
+        raise invalid(field, f"too many tenants ({len(value)}): the maximum is {TOKEN_TENANTS_MAX}")
     for tenant in value:
         v.tenant(tenant, field)
 
 
-_QUOTA = {"tenant": required("whose quota it is", policy_checks.quota_of(ANY_TENANT))}
+_QUOTA = {
+    "tenant": required("the tenant that the quota applies to", policy_checks.quota_of(ANY_TENANT))
+}
 _POLICY_TEXT = {"text": policy_checks.POLICY_TEXT}
 
 
@@ -44,12 +46,18 @@ def _check_create_token(request: r.CreateTokenRequest) -> None:
     if not request.delegated:
         return
     if not request.tenants:
-        raise invalid("delegated", "belongs to a token with tenants: others reach all there is")
+        raise invalid(
+            "delegated",
+            "applies only to a token with tenants: a token without tenants already covers the "
+            "entire cluster",
+        )
     may = [role for role in Role if any(allowed(role, right) for right in DELEGABLE)]
     if request.role not in may:
         names = " or ".join(role.value for role in may)
         raise invalid(
-            "role", f"a delegated token sees to tokens and the audit log, which takes role {names}"
+            "role",
+            "a delegated token manages tokens and reads the audit log, which requires role "
+            f"{names}",
         )
 
 
@@ -62,7 +70,9 @@ RPCS = (
         {
             **SECRET,
             "name": required(
-                "say whom or what the token is for", line(TOKEN_NAME_MAX), minLength=1
+                "a name that identifies the token's user or purpose",
+                line(TOKEN_NAME_MAX),
+                minLength=1,
             ),
             "role": required("admin, operator, viewer, auditor or metrics"),
             "ttl_seconds": seconds(TOKEN_SECONDS_MAX),

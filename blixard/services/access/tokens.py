@@ -35,11 +35,12 @@ class TokenService:
         if request.certificate_request:
             requested = read_request(request.certificate_request.encode())
             if key_sha256(requested.key) != request.secret_sha256:
-                raise invalid("secret_sha256", "is not the hash of the requested key")
+                raise invalid("secret_sha256", "does not match the key in the certificate request")
             if ctx.core.state.level < c.TENANTS_LEVEL:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
-                    "not all members know of callers' certificates: install this version on each",
+                    "some nodes do not support client certificates: install this version on every "
+                    "node",
                 )
         if request.delegated:
             ctx.check_level(c.TEAMS_LEVEL)

@@ -20,7 +20,10 @@ def _one_of(known: frozenset[str]) -> Rule:
     def check(value: str, field: str) -> None:
         if value and value not in known:
             near = get_close_matches(value, known, n=1) or sorted(known)[:1]
-            raise invalid(field, f"{v.shown(value)} is never recorded: as {near[0]}, for example")
+            raise invalid(
+                field,
+                f"{v.shown(value)} never occurs in the audit log: a valid example is {near[0]}",
+            )
 
     return Rule(check, {"enum": ["", *sorted(known)]})
 

@@ -93,7 +93,7 @@ def _reading(step: Callable[[], T]) -> T:
         return step()
     except Broken as error:
         raise BlixardError(
-            Code.FAILED_PRECONDITION, f"the audit log is broken: {error}; see VerifyAudit"
+            Code.FAILED_PRECONDITION, f"the audit log is corrupt: {error}; see VerifyAudit"
         ) from error
     except OSError as error:
         raise BlixardError(

@@ -168,7 +168,7 @@ class Judge:
         if self.behind(state):
             compiled = PolicySet(state.policies.values())
             self._source, self._compiled = state.policies, compiled
-        assert self._compiled is not None, "there are policies"
+        assert self._compiled is not None, "the policies are compiled"
         return self._compiled
 
     def _denied(
@@ -190,12 +190,12 @@ class Judge:
         method = BY_KEY.get(action)
         done = right.value if method is None else f"{right.value} ({method.name})"
         subject = " ".join(filter(None, (resource.kind, resource.name)))
-        message = f"{principal.describe()} is refused {done} on {subject} by "
+        message = f"{principal.describe()} is denied {done} on {subject} by "
         message += f"policy {why}" if why else "the cluster's policies"
         if why and principal.role is Role.ADMIN and self._locked_out(state, principal):
             message += (
-                ", as is mending it. No policy binds who comes by a node's Unix socket: "
-                f"there, sudo blixard policy delete {why}"
+                ", which also denies deleting that policy. Policies do not apply on a node's "
+                f"Unix socket, so run on a node: sudo blixard policy delete {why}"
             )
         return BlixardError(Code.PERMISSION_DENIED, message, reason=Reason.POLICY_FORBIDS)
 

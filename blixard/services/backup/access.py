@@ -105,7 +105,7 @@ def check_here(ctx: Request) -> None:
     if node in {"", ctx.core.node}:
         return
     if node in ctx.core.state.nodes and getattr(ctx.call.request, "replace", False):
-        message = f"the VM to replace is on {ctx.core.node}, and is restored there"
+        message = f"the VM to replace is on {ctx.core.node}, and must be restored on that node"
         raise BlixardError(Code.FAILED_PRECONDITION, message, field="node")
     known = ", ".join(sorted(ctx.core.state.nodes))
     raise BlixardError(Code.NOT_FOUND, f"there is no node {node} (nodes: {known})", field="node")
@@ -125,7 +125,7 @@ def needs_id(
 
     :param vm: the VM that has the name now.
     """
-    problem = f"the name {name} does not identify one VM of this cluster"
+    problem = f"the name {name} does not identify a single VM of this cluster"
     if vm is not None:
         problem = f"this cluster has no backup of VM {name} ({vm.uuid})"
     listed = backup_choice.described(others, ctx.core.state.cluster_id)

@@ -30,8 +30,8 @@ class Fence(NamedTuple):
         if (vm.node, silent_since(state, vm.node)) != self:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"node {self.node} has answered, or VM {vm.name} has left it, since the restore "
-                "began: check the VM and its host again",
+                f"since the restore began, node {self.node} has been reachable or VM {vm.name} "
+                "has left it: check the VM and its host again",
                 field="host_is_off",
             )
 
@@ -43,9 +43,11 @@ async def fence_for_restore(ctx: Request, request: r.RestoreVmRequest) -> Fence 
     """
     core = ctx.core
     if request.host_is_off and not request.replace:
-        raise invalid("host_is_off", "needs replace: it is about the host of the VM to replace")
+        raise invalid(
+            "host_is_off", "requires replace: host_is_off refers to the host of the VM to replace"
+        )
     if request.from_node and not request.host_is_off:
-        raise invalid("from_node", "needs host_is_off: it names the host that is off")
+        raise invalid("from_node", "requires host_is_off: from_node names the host that is off")
     vm = core.state.vm(request.new_name or request.name) if request.replace else None
     if vm is None:
         return None
@@ -58,9 +60,12 @@ async def fence_for_restore(ctx: Request, request: r.RestoreVmRequest) -> Fence 
         why = f"VM {vm.name} is on node {vm.node}, not on {request.from_node}"
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="from_node")
     if await answers(core, vm.node):
-        why = f"node {vm.node} answers, so its host is not off: replace VM {vm.name} there"
+        why = (
+            f"node {vm.node} is reachable, so its host is not off: replace VM {vm.name} on that "
+            "node"
+        )
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="host_is_off")
-    await wait_until_silent(core, vm.node, f"node {vm.node} does not answer {core.node}")
+    await wait_until_silent(core, vm.node, f"node {vm.node} is unreachable from {core.node}")
     return Fence(vm.node, silent_since(core.state, vm.node))
 
 
@@ -81,8 +86,8 @@ def fencing_required(unreachable: str, vm_name: str) -> BlixardError:
     """Return the error for a missing `host_is_off`. :param unreachable: what was observed."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"{unreachable}, and VM {vm_name} may still run there: make sure that the host is off, "
-        "and say so with host_is_off",
+        f"{unreachable}, and VM {vm_name} may still be running there: make sure that the host is "
+        "powered off, and confirm that with host_is_off",
         field="host_is_off",
         reason=Reason.FENCING_REQUIRED,
     )
@@ -99,5 +104,5 @@ async def wait_until_silent(core: Core, node: str, unreachable: str) -> None:
             async for _ in core.consensus.watch():
                 if why_unknown(core.state, node):
                     return
-    why = f"{unreachable}, but the cluster still hears it: its host is not off"
+    why = f"{unreachable}, but the cluster can still reach the node: its host is not off"
     raise BlixardError(Code.FAILED_PRECONDITION, why, field="host_is_off")

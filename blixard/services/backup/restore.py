@@ -71,7 +71,7 @@ class RestoreService:
                     else:
                         yield r.RestoreVmProgress(done_bytes=item[0], total_bytes=item[1])
         except Damaged as error:
-            raise unusable(backup.id, backup.name, f"it {error}") from error
+            raise unusable(backup.id, backup.name, f"the backup {error}") from error
 
     async def _restore(
         self,
@@ -112,7 +112,7 @@ async def _bring(ctx: Request, back: Return, unpacking: Unpacking) -> Outcome:
         outcome = await stage.commit(
             partial(ctx.commit, lambda state: Decision(body=back.decide(state, stored), memo=memo))
         )
-    assert outcome is not None, "there is always something to do"
+    assert outcome is not None, "a restore always proposes a command"
     return outcome
 
 
@@ -131,8 +131,8 @@ def _label_warnings(
         return ()
     return (
         f"VM {name} keeps the backup's labels {', '.join(labels_of(inherited))}: schedules, "
-        "inventory groups and VM sets that select by them include it, and a set with purge deletes "
-        "it. To avoid that, drop or set labels in the restore",
+        "inventory groups and VM sets that select by these labels will include the VM, and a set "
+        "with purge will delete it. To avoid that, drop or set labels in the restore",
     )
 
 
@@ -142,7 +142,8 @@ def _check_same_target(core: Core, request: r.RestoreVmRequest, target: VmRecord
     if current is not None and (target is None or target.uuid != current.uuid):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"another VM got the name {current.name} while the store was read: try again",
+            f"another VM was given the name {current.name} while the backup store was being read: "
+            "try again",
             field="replace",
         )
 
@@ -151,9 +152,9 @@ def _spec(found: Manifest) -> VmSpec:
     try:
         spec = msgspec.convert(found.body.spec, VmSpec)
     except msgspec.ValidationError as error:
-        raise Damaged(f"has a definition of a newer version: {shown(str(error))}") from error
+        raise Damaged(f"contains a VM spec from a newer version: {shown(str(error))}") from error
     if tuple(disk.volume for disk in spec.disks) != found.backup.volumes:
-        raise Damaged("has other volumes than its definition")
+        raise Damaged("contains volumes that do not match its VM spec")
     return spec
 
 
@@ -167,14 +168,15 @@ async def _user_data(core: Core, request: r.RestoreVmRequest, found: Manifest) -
         try:
             box = await in_thread(partial(secretbox.find_box, core.backups.old_keys, sealed.key_id))
         except BlixardError as error:
-            box, why_not = None, f" (of those that it names, {error.message})"
+            box, why_not = None, f" (the keys configured there could not be used: {error.message})"
     if box is None:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"the user-data in backup {found.backup.id} was sealed by another cluster, with key "
-            f"{shown(sealed.key_id)}: copy the file pki/{secretbox.KEY_FILE} of that cluster to "
-            f"{core.node}, and name it in the setting backup.old_keys there{why_not}; or restore "
-            "the VM without its user-data, which a guest with its old identity does not read again",
+            f"the user-data in backup {found.backup.id} was encrypted by another cluster, with "
+            f"key {shown(sealed.key_id)}: copy that cluster's file pki/{secretbox.KEY_FILE} to "
+            f"{core.node}, and list it in that node's setting backup.old_keys{why_not}; or "
+            "restore the VM without its user-data, which a guest that keeps its identity does "
+            "not read again",
             field="without_user_data",
         )
     return box.open(sealed, user_data_of(found.backup.uuid))
@@ -187,7 +189,7 @@ async def _check_place(core: Core, back: Return) -> None:
     if (known is None or known.node != core.node) and await in_thread(directory.exists):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{core.node} still has files of this VM in {directory}: restore it on another node, "
-            "or remove them first; 'blixard vm adopt --list' shows what is left over",
+            f"{core.node} still has files of this VM in {directory}: restore the VM on another "
+            "node, or remove the files first; 'blixard vm adopt --list' shows orphaned VMs",
             field="keep_identity",
         )

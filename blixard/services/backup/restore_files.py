@@ -68,7 +68,7 @@ class Unpacking:
         if self._total_bytes > free:  # running guests would pause on a full disk
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
-                f"its disks hold {format_mib(-(-self._total_bytes // MIB))}, and "
+                f"the backup's disks need {format_mib(-(-self._total_bytes // MIB))}, and "
                 f"{self._core.node} has {format_mib(free // MIB)} free: choose another node",
                 field="node",
             )
@@ -103,7 +103,7 @@ class Unpacking:
             for content in (body.variables, body.tpm)
         ]
         if tpm_in(tpm) != tpm:
-            raise Damaged("has a TPM's state that swtpm did not write")
+            raise Damaged("contains a TPM state that swtpm did not write")
         state = BootState(variables=variables, tpm=tpm if spec.tpm else b"")
         await _local(partial(nvram_tpm.write, staging.files, state, secure_boot=spec.secure_boot))
 
@@ -204,7 +204,7 @@ async def remove_leftovers(core: Core) -> None:
     for staging in found:
         if staging.id not in named:
             await _local(partial(staging.discard, volumes))
-            _log.info("removed the files of a restore that did not end", id=staging.id)
+            _log.info("removed the files of an interrupted restore", id=staging.id)
 
 
 async def keep_tidy(core: Core) -> None:
@@ -213,7 +213,7 @@ async def keep_tidy(core: Core) -> None:
         try:
             await remove_leftovers(core)
         except BlixardError as error:
-            _log.warning("cannot remove what restores have left", error=str(error))
+            _log.warning("failed to remove the files of interrupted restores", error=str(error))
         await asyncio.sleep(STALE_SECONDS)
 
 
@@ -221,7 +221,7 @@ async def _local(call: Callable[[], T]) -> T:
     try:
         return await in_thread(call)
     except OSError as error:
-        raise translate_os_error(error, "keeping the restored files") from error
+        raise translate_os_error(error, "cannot stage the restored files") from error
 
 
 def _check_known_damage(store: Store, content: Content) -> None:

@@ -124,9 +124,7 @@ class Return:
     def _owner(self) -> str:
         asked, tenants, old = self._request.tenant, self._ctx.call.principal.tenants, self._old
         if asked and tenants and asked not in tenants:
-            message = (
-                f"{self._ctx.call.principal.describe()} may act for {', '.join(tenants)} alone"
-            )
+            message = f"{self._ctx.call.principal.describe()} may act only for {', '.join(tenants)}"
             denial = BlixardError(Code.PERMISSION_DENIED, message, field="tenant")
             record_denied(self._ctx.core, self._ctx.call, denial)
             raise denial
@@ -138,15 +136,17 @@ class Return:
         ) != old.owner:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"VM {old.name} belongs to tenant {old.owner}, and backup {self.backup.id} to "
-                f"{self.backup.tenant}: name {old.owner} as the tenant, if it is to have it",
+                f"VM {old.name} belongs to tenant {old.owner}, but backup {self.backup.id} "
+                f"belongs to {self.backup.tenant}: to restore it for {old.owner}, specify that "
+                "tenant",
                 field="tenant",
             )
         if self._request.keep_identity and old.uuid != self.backup.uuid:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"VM {old.name} is not the one of backup {self.backup.id}, and keeps its own UUID: "
-                "delete it first, for that one to come back as it was",
+                f"backup {self.backup.id} was taken of a different VM, and VM {old.name} keeps "
+                "its own UUID when replaced: delete the VM first to restore the backup with its "
+                "original identity",
                 field="keep_identity",
             )
         return old.owner
@@ -157,19 +157,26 @@ class Return:
         if original is None:
             if current is not None:
                 being = "is being deleted" if current.deleting else "exists"
-                message = f"VM {self._name} {being}: restore it under a new name, or replace it"
+                message = (
+                    f"VM {self._name} {being}: restore the backup under a new name, or replace "
+                    "the VM"
+                )
                 message += _if_host_is_dead(state, current)
                 raise BlixardError(Code.ALREADY_EXISTS, message, field="new_name")
             if (twin := state.vms.get(self.uuid)) is not None:
                 owner = f"VM {twin.name}" if state.vm(twin.name) else "another VM"
                 message = (
-                    f"{owner} has that identity, and two cannot: replace it, or restore a copy"
+                    f"{owner} already has the backup's identity, which must be unique: replace "
+                    "that VM, or restore a copy"
                 )
                 message += _if_host_is_dead(state, twin) if state.vm(twin.name) else ""
                 raise BlixardError(Code.ALREADY_EXISTS, message, field="keep_identity")
             return None
         if current is None or (current.uuid, current.owner) != (original.uuid, original.owner):
-            message = f"VM {self._name} was deleted, renamed or handed over meanwhile"
+            message = (
+                f"VM {self._name} was deleted, renamed or transferred to another tenant during "
+                "the restore"
+            )
             raise BlixardError(Code.FAILED_PRECONDITION, message, field="replace")
         if self._fence is not None:
             self._fence.check(state, current)
@@ -189,7 +196,7 @@ class Return:
                 reason=rules.replace_reason(current),
             )
         if current.node != self._ctx.core.node:
-            message = f"VM {current.name} is on {current.node} now: ask again"
+            message = f"VM {current.name} has migrated to {current.node}: try again"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=0.1)
         if not self._request.backup:
             restores.check_no_newer_replica(current, self.backup.created_at_ms)
@@ -237,7 +244,9 @@ class Return:
             if candidate.key not in core.machine.state.images:
                 return candidate
         raise invalid(
-            "new_name", f"its image can be neither {own.key} nor {candidate.key}: name another"
+            "new_name",
+            f"the backup's image cannot be stored as {own.key} or {candidate.key}, because both "
+            "names are in use: choose another name",
         )
 
 
@@ -247,5 +256,5 @@ def _if_host_is_dead(state: ClusterState, vm: VmRecord) -> str:
         return ""
     return (
         f" ({silent}; if its host is off, 'blixard vm backup restore {vm.name} --replace "
-        "--host-is-off' restores the VM on another node with its identity)"
+        "--host-is-off' restores the VM with its identity on another node)"
     )

@@ -63,7 +63,7 @@ class VolumeRestoreService:
                     else:
                         yield r.RestoreVmDiskProgress(done_bytes=item[0], total_bytes=item[1])
         except Damaged as error:
-            raise unusable(backup.id, backup.name, f"it {error}") from error
+            raise unusable(backup.id, backup.name, f"the backup {error}") from error
 
     async def _restore(
         self, ctx: Request, request: r.RestoreVmDiskRequest, backup: VmBackup, progress: Progress
@@ -79,7 +79,7 @@ class VolumeRestoreService:
                 size_mib=max(1, -(-content.size_bytes // MIB)),
             )
             if record.name in core.machine.state.volumes:
-                message = f"the volume name {record.name} is taken: choose another"
+                message = f"the volume name {record.name} is already in use: choose another name"
                 raise BlixardError(Code.ALREADY_EXISTS, message, field="volume")
             foreseen = ctx.rehearse(c.CreateVolume(volume=record)).volumes[record.name]
             unpacking = Unpacking(core, visit, body, progress)
@@ -118,7 +118,7 @@ def _for_owner(ctx: Request, request: r.RestoreVmDiskRequest, backup: VmBackup) 
     tenant, principal = request.tenant or backup.tenant, ctx.call.principal
     validate.tenant(tenant)
     if principal.tenants and tenant not in principal.tenants:
-        message = f"{principal.describe()} may act for {', '.join(principal.tenants)} alone"
+        message = f"{principal.describe()} may act only for {', '.join(principal.tenants)}"
         error = BlixardError(Code.PERMISSION_DENIED, message, field="tenant")
         record_denied(ctx.core, ctx.call, error)
         raise error
@@ -135,7 +135,7 @@ def _content(body: Body, backup: VmBackup, disk: str) -> Content:
     raise BlixardError(
         Code.NOT_FOUND,
         f"backup {backup.id} of {backup.name} has no volume {disk} (volumes: "
-        f"{', '.join(backup.volumes) or 'none'}). To restore the root disk, name no disk",
+        f"{', '.join(backup.volumes) or 'none'}). To restore the root disk, omit the disk",
         field="disk",
     )
 
@@ -143,6 +143,6 @@ def _content(body: Body, backup: VmBackup, disk: str) -> Content:
 def _view(core: Core, name: str) -> Volume:
     if (record := core.state.volumes.get(name)) is None:
         raise BlixardError(
-            Code.NOT_FOUND, f"volume {name} was restored, and has been deleted since"
+            Code.NOT_FOUND, f"volume {name} was restored, but has since been deleted"
         )
     return views.volume(record, core.state.volume_holder(name))

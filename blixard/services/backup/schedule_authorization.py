@@ -69,8 +69,8 @@ class SchedulePolicies:
         )
         return BlixardError(
             Code.PERMISSION_DENIED,
-            f"policy {policy} forbids {author.describe()}, who has set the schedule, "
-            f"{method.partition('/')[2]} on VM {vm.name}",
+            f"policy {policy} denies {method.partition('/')[2]} on VM {vm.name} to "
+            f"{author.describe()}, who last changed the schedule",
         )
 
 

@@ -157,7 +157,7 @@ async def prune_backup_schedule(
 
 def _check_may_delete(ctx: Request, vm: VmRecord, backups: Sequence[VmBackup]) -> None:
     if any(ctx.forbidden(DELETE_BACKUPS, found) for found in {of(vm), *map(of_backup, backups)}):
-        why = f"a policy forbids {ctx.call.principal.describe()} DeleteVmBackups on VM {vm.name}"
+        why = f"a policy denies DeleteVmBackups on VM {vm.name} to {ctx.call.principal.describe()}"
         error = BlixardError(Code.PERMISSION_DENIED, why)
         record_denied(ctx.core, ctx.call, error)
         raise error
@@ -178,7 +178,10 @@ def _tenant(ctx: Request, request: r.SetBackupScheduleRequest, old: ScheduleReco
     """Return the tenant whose VMs the schedule covers; '' for all tenants."""
     name, asked, principal = request.spec.name, request.tenant, ctx.call.principal
     if old is None and name in ctx.core.machine.state.schedules:
-        why = f"the name {name} is taken: names are the whole cluster's, choose another"
+        why = (
+            f"the name {name} is already in use: names are unique across the cluster, so choose "
+            "another name"
+        )
         raise BlixardError(
             Code.ALREADY_EXISTS, why, field="spec.name", reason=Reason.NAME_UNAVAILABLE
         )
@@ -186,7 +189,10 @@ def _tenant(ctx: Request, request: r.SetBackupScheduleRequest, old: ScheduleReco
         return new_owner(principal, asked) if principal.tenants else asked
     if asked not in {"", old.tenant}:
         scope = f"tenant {old.tenant}" if old.tenant else "all tenants"
-        why = f"schedule {name} has the VMs of {scope}, and stays so: make another one"
+        why = (
+            f"schedule {name} covers the VMs of {scope}, and that cannot be changed: create "
+            "another schedule"
+        )
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="tenant")
     return old.tenant
 
@@ -218,7 +224,7 @@ def _store(asked: str, stores: Stores) -> str:
     if not names:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            "no node has a store for backups: name a directory in their setting backup.stores",
+            "no node has a backup store: configure a directory in the nodes' setting backup.stores",
             field="spec.store",
         )
     if not asked and len(names) > 1:
@@ -249,8 +255,8 @@ def _warnings(schedule: BackupSchedule, stores: Stores) -> Iterator[str]:
     if spec.labels and not schedule.vms:
         yield "no VM has these labels yet"
     if spec.keep == Retention():
-        yield "it keeps all of its backups until the store is full: say how many to keep"
+        yield "the schedule keeps all backups until the store is full: set how many backups to keep"
     for node, of_node in sorted(stores.items()):
         store = next((candidate for candidate in of_node if candidate.name == spec.store), None)
-        if problem := f"it has no store {spec.store}" if store is None else store.problem:
-            yield f"node {node} can take no backups: {problem}"
+        if problem := f"the node has no store {spec.store}" if store is None else store.problem:
+            yield f"node {node} cannot take backups: {problem}"

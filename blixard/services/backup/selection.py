@@ -62,7 +62,7 @@ async def read_manifest(visit: Visit, backup: VmBackup) -> Manifest:
     """
     found = await visit.run(lambda store: store.directory.manifest(label_of(backup)))
     if replace(found.backup, store=backup.store) != backup:
-        raise Damaged("was changed meanwhile")
+        raise Damaged("was modified while it was being read")
     return found
 
 
@@ -71,7 +71,7 @@ def unusable(backup_id: str, name: str, why: str) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"backup {backup_id} of {name} cannot be restored: {why}; 'blixard vm backup verify "
-        f"{name}' says which are whole",
+        f"{name}' shows which backups are intact",
         field="backup",
     )
 

@@ -47,7 +47,7 @@ async def backup_vm(ctx: Request, request: r.BackupVmRequest) -> AsyncIterator[r
     if ctx.repeated() is not None:
         found = await find(core.backups, request.store, lambda label: label.id == id_)
         if not found.backups:
-            raise BlixardError(Code.NOT_FOUND, f"backup {id_} was taken, and is not there any more")
+            raise BlixardError(Code.NOT_FOUND, f"backup {id_} was taken, but no longer exists")
         yield r.BackupVmProgress(backup=found.backups[0])
         return
     vm = core.vm(request.name)
@@ -64,7 +64,7 @@ async def backup_vm(ctx: Request, request: r.BackupVmRequest) -> AsyncIterator[r
             )
 
     try:
-        async with aclosing(watched(take, name=f"back {vm.name} up", total_bytes=0)) as items:
+        async with aclosing(watched(take, name=f"back up {vm.name}", total_bytes=0)) as items:
             async for item in items:
                 if not isinstance(item, Finished):
                     yield r.BackupVmProgress(done_bytes=item[0], total_bytes=item[1])
@@ -91,7 +91,9 @@ async def list_vm_backups(ctx: Request, request: r.ListVmBackupsRequest) -> r.Li
         raise next(iter(denied.values()))
     if denied:
         hidden = len(matching) - len(allowed)
-        warnings.append(f"policies deny access to {hidden} of {len(matching)} backups: not listed")
+        warnings.append(
+            f"{hidden} of {len(matching)} backups are not listed, because policies deny access"
+        )
     if not matching:
         authorized(ctx, ())
     default = None
@@ -165,7 +167,7 @@ async def delete_vm_backups(
         ctx.core.backups, [b for b in backups if b.id in deleted], store=store
     )
     # Hide the reason from scoped callers, because it may name another tenant's backup.
-    reason = freed.hindrance if not ctx.call.principal.tenants else "not all room could be freed"
+    reason = freed.hindrance if not ctx.call.principal.tenants else "some space could not be freed"
     return r.DeleteVmBackupsReply(
         deleted=deleted,
         freed_bytes=freed.freed_bytes,

@@ -117,7 +117,7 @@ class Request(Struct, frozen=True, kw_only=True):
                 return self._accepted(outcome)
         raise BlixardError(
             Code.CONFLICT,
-            f"the state changed {CONFLICTS_MAX} times while this was decided: try again",
+            f"the request conflicted with concurrent changes {CONFLICTS_MAX} times: try again",
             retry_after=1.0,
         )
 
@@ -158,7 +158,10 @@ class Request(Struct, frozen=True, kw_only=True):
         if outcome.reason == Reason.NAME_IN_USE and self.call.principal.tenants:
             name, state = outcome.key, self.core.state
             if state.vm(name) is None and name not in state.volumes:
-                why = f"the name {name} is taken: names are the whole cluster's, choose another"
+                why = (
+                    f"the name {name} is already in use: names are unique across the cluster, so "
+                    "choose another name"
+                )
                 raise BlixardError(
                     Code.ALREADY_EXISTS, why, field=outcome.field, reason=Reason.NAME_UNAVAILABLE
                 )

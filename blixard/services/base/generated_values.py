@@ -41,7 +41,9 @@ def _vm(vm: VmRecord, secrets: SecretBox, random: Random) -> VmRecord:
     own = vm.uuid or draw_uuid(random)
     text = vm.spec.user_data
     if vm.sealed_user_data is not UNSET:
-        assert vm.clone_of is not UNSET, "only a clone comes with a box, its source's"
+        assert vm.clone_of is not UNSET, (
+            "only a clone arrives with encrypted user-data, which is its source's"
+        )
         text = secrets.open(vm.sealed_user_data, user_data_of(vm.clone_of))
     sealed = secrets.seal(text, user_data_of(own)) if text else UNSET
     return replace(vm, uuid=own, spec=replace(vm.spec, user_data=""), sealed_user_data=sealed)

@@ -57,11 +57,13 @@ class ImageHealth:
         if outcome.code is None and damaged:
             intact = sources(names_of(self._state(), sha256))
             remedy = (
-                f"it comes again from {', '.join(sorted(intact))}" if intact else "import it again"
+                f"the image will be fetched again from {', '.join(sorted(intact))}"
+                if intact
+                else "import the image again"
             )
-            _log.error("an image is damaged on this node", sha256=sha256, remedy=remedy)
+            _log.error("image replica is damaged", sha256=sha256, remedy=remedy)
         elif outcome.code is None:
-            _log.info("an image is whole again on this node", sha256=sha256)
+            _log.info("image replica is repaired", sha256=sha256)
         return outcome.code is None
 
     async def follow(self) -> None:

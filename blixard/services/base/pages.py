@@ -65,7 +65,11 @@ def _place(token: str, field: str) -> Place:
 
 
 PAGED = {
-    "page_size": NO_RULE._replace(keywords={"description": "At most so many; 0: all."}),
-    "page_token": if_given(Rule(_place, {"description": "The `next_page_token` of a reply."})),
+    "page_size": NO_RULE._replace(
+        keywords={"description": "The maximum number of items to return; 0 returns all."}
+    ),
+    "page_token": if_given(
+        Rule(_place, {"description": "The `next_page_token` of the previous reply."})
+    ),
 }
 """The validation rules for the two pagination fields."""

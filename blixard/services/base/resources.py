@@ -187,7 +187,11 @@ def check_kept(call: Call, state: ClusterState) -> None:
     kind, name, record = _FINDERS[call.method.resource](state, call.request)
     moved = getattr(call.request, "new_tenant", "")
     if record is not None and record.owner not in {asked, moved}:
-        how = "new_tenant moves it" if kind == "vm" else "it moves with its VM alone"
+        how = (
+            "use new_tenant to transfer the VM"
+            if kind == "vm"
+            else "a volume can only be transferred together with its VM"
+        )
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"{kind} {name} belongs to tenant {record.owner}: {how}",

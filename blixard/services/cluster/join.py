@@ -61,19 +61,19 @@ async def join_cluster(ctx: Request, request: r.JoinClusterRequest) -> r.JoinClu
         if why := await core.cluster_ports.look_back(request.address, request.shows):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{core.node} does not reach {request.name} where it says that members do: {why}. "
-                f"Set cluster.advertise_address on {request.name} to an address that they can "
-                "connect to, open that port, and join again",
+                f"{core.node} cannot reach {request.name} at its advertised address: {why}. Set "
+                f"cluster.advertise_address on {request.name} to an address that the other nodes "
+                "can connect to, open that port, and join again",
                 field="address",
             )
     outcome = await ctx.commit(decide)
-    assert outcome is not None, "decide always has a command"
+    assert outcome is not None, "decide always returns a command"
     state, number = core.state, int(outcome.memo)
     member = state.member_of(number)
     if member is None:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{request.name} was a member ({number}) and has been removed since: join anew",
+            f"{request.name} joined as member {number} but has since been removed: join again",
         )
     issued = await _issue(core, request.certificate_request, member)
     return r.JoinClusterReply(
@@ -98,7 +98,9 @@ async def renew_certificate(
     """Issue a new certificate to the calling member."""
     member = ctx.core.state.members.get(ctx.call.asked)
     if member is None:
-        raise BlixardError(Code.PERMISSION_DENIED, "only members have certificates renewed")
+        raise BlixardError(
+            Code.PERMISSION_DENIED, "only nodes of the cluster can renew a certificate"
+        )
     issued = await _issue(ctx.core, request.certificate_request, member)
     return r.RenewCertificateReply(certificate=issued.certificate.decode(), secrets=issued.secrets)
 
@@ -134,11 +136,12 @@ async def leave_cluster(ctx: Request, request: r.LeaveClusterRequest) -> r.Leave
     """Make this node, which its cluster has removed, start a new single-node cluster."""
     core, state = ctx.core, ctx.core.state
     if list(state.members) == [core.node]:
-        raise BlixardError(Code.FAILED_PRECONDITION, f"{core.node} is alone in its cluster")
+        raise BlixardError(Code.FAILED_PRECONDITION, f"{core.node} is the only node of its cluster")
     if core.node in state.members and not request.removed:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{core.node} is a member as far as it knows: remove it first, on another one",
+            f"{core.node} is still a member according to its own state: first remove it by using "
+            "another node",
             field="removed",
         )
     if not request.data_lost:
@@ -158,11 +161,12 @@ def why_not_entered(state: ClusterState, node: str) -> str:
     """Describe what a node would lose by joining another cluster; return '' if nothing."""
     if others := [name for name in (*state.members, *state.nodes) if name != node]:
         return (
-            f"{node} is in a cluster with {', '.join(sorted(set(others)))}: "
-            "remove it there, and say blixard cluster leave here, before it joins another one"
+            f"{node} is in a cluster with {', '.join(sorted(set(others)))}: before it joins "
+            "another cluster, remove it from that cluster, and run blixard cluster leave on this "
+            "node"
         )
     if contents := removal.described(state, node):
-        return f"{node} has {contents}: delete them before it joins another cluster"
+        return f"{node} has {contents}: delete them before the node joins another cluster"
     return ""
 
 
@@ -180,14 +184,16 @@ def _examine(core: Core, request: r.JoinClusterRequest) -> None:
     requested = read_request(request.certificate_request.encode())
     if requested.name != request.name:
         raise invalid(
-            "certificate_request", f"is for {requested.name!r}, and {request.name!r} joins"
+            "certificate_request",
+            f"is for {requested.name!r}, but the joining node is {request.name!r}",
         )
     ahead_ms = request.now_ms - core.now_ms()
     if abs(ahead_ms) > FUTURE_SLACK_MS:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"the clock of {request.name} is {abs(ahead_ms) // 1000} s "
-            f"{'ahead of' if ahead_ms > 0 else 'behind'} the cluster's: correct it first",
+            f"{'ahead of' if ahead_ms > 0 else 'behind'} the cluster's time: correct the clock "
+            "first",
             field="now_ms",
         )
 

@@ -30,7 +30,7 @@ def membership(core: Core) -> Membership:
     """Return the membership interface. :raises BlixardError: UNSUPPORTED if the engine has none."""
     if core.cluster_ports.membership is None:
         raise BlixardError(
-            Code.UNSUPPORTED, "the consensus engine of this cluster keeps no members of its own"
+            Code.UNSUPPORTED, "the consensus engine of this cluster does not manage membership"
         )
     return core.cluster_ports.membership
 
@@ -54,7 +54,7 @@ class MemberService:
     async def set_member_role(self, ctx: Request, request: r.SetMemberRoleRequest) -> r.MemberReply:
         """Set a member's role to voter, learner or agent. The change takes effect later."""
         role = request.role
-        assert role is not None, "checked before"
+        assert role is not None, "validation requires a role"
         log = membership(ctx.core)
         if role is not MemberRole.VOTER and ctx.repeated() is None:
             await check_not_needed(log, known(ctx.core.state, request.name))
@@ -88,7 +88,7 @@ class MemberService:
             )
 
         outcome = await ctx.commit(decide)
-        assert outcome is not None, "decide always has a command"
+        assert outcome is not None, "decide always returns a command"
         return r.MemberReply(warnings=tuple(outcome.memo.decode().splitlines()))
 
     async def _take_vote(self, ctx: Request, request: r.RemoveMemberRequest) -> None:
@@ -99,7 +99,8 @@ class MemberService:
         if member.name == (ctx.call.asked or ctx.core.node):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{member.name} would not hear of its own removal: ask another member for it",
+                f"{member.name} cannot remove itself, because it would not learn the result: send "
+                "the request to another node",
                 field="name",
             )
         if member.role is MemberRole.VOTER:
@@ -111,7 +112,7 @@ class MemberService:
         if member.name == ctx.core.node and not log.standing().leads:
             raise BlixardError(
                 Code.UNAVAILABLE,
-                f"{member.name} has handed leadership over, for the next leader to remove it",
+                f"{member.name} has transferred leadership so that the next leader can remove it",
                 retry_after=0.1,
             )
 
@@ -123,7 +124,7 @@ class MemberService:
         if member.id not in log.standing().configuration.voters:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{member.name} has no vote and cannot lead: promote it first",
+                f"{member.name} is not a voter and cannot become the leader: promote it first",
                 field="name",
             )
         if log.standing().leader != member.id:
@@ -138,7 +139,8 @@ class MemberService:
         if member.name == core.node:
             raise BlixardError(
                 Code.INVALID_ARGUMENT,
-                f"{core.node} knows its own address: its settings say it. Tell it of the others",
+                f"{core.node} takes its own address from its settings: give it the addresses of "
+                "the other nodes instead",
                 field="name",
             )
         core.cluster_ports.peers.locate(member.id, request.address)
@@ -164,7 +166,9 @@ def check_here(core: Core, name: str) -> None:
     """
     if name not in ("", core.node):
         member = known(core.state, name)
-        raise BlixardError(Code.UNAVAILABLE, f"{core.node} is not {member.name}: ask again")
+        raise BlixardError(
+            Code.UNAVAILABLE, f"the request for {member.name} reached {core.node}: try again"
+        )
 
 
 async def check_not_needed(log: Membership, member: MemberRecord) -> None:
@@ -178,8 +182,8 @@ async def check_not_needed(log: Membership, member: MemberRecord) -> None:
         if asyncio.get_running_loop().time() > until:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"the cluster needs the vote of {member.name}: {reason}. Bring them back, or "
-                "remove them first",
+                f"the cluster would lose quorum without {member.name}: {reason}. Bring those "
+                "voters back online, or remove them first",
                 field="name",
             )
         await asyncio.sleep(LOOK_SECONDS)  # follower activity has no change notification

@@ -52,16 +52,20 @@ def _reply(state: ClusterState, *, changed: bool) -> r.PlacementRulesReply:
 
 def _too_full(state: ClusterState, rules: PlacementRules) -> Iterator[str]:
     """Yield a warning for each exceeded limit. Running guests are never stopped for this."""
-    then = "no more can start there" if rules.enforced else "VMs that start there get a warning"
+    then = (
+        "no more VMs can start on the node"
+        if rules.enforced
+        else "VMs that start on the node get a warning"
+    )
     for name in sorted(state.nodes):
         load = capacity.load(state, name)
         if load.memory_mib > load.most_memory_mib:
             yield (
-                f"guests take {load.memory_mib} MiB of node {name}, which gives them "
-                f"{load.most_memory_mib}: those that are on run on, and {then}"
+                f"guests use {load.memory_mib} MiB of memory on node {name}, whose capacity is "
+                f"{load.most_memory_mib} MiB: running guests keep running, and {then}"
             )
         if load.vcpus > load.most_vcpus > 0:
             yield (
-                f"guests have {load.vcpus} virtual CPUs of node {name}, which gives them "
-                f"{load.most_vcpus}: those that are on run on, and {then}"
+                f"guests use {load.vcpus} vCPUs on node {name}, whose capacity is "
+                f"{load.most_vcpus}: running guests keep running, and {then}"
             )

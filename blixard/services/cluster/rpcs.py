@@ -40,7 +40,8 @@ RPCS = (
         placement_rules.set_placement_rules,
         {
             "update_mask": required(
-                f"the rules to change, of {', '.join(PlacementRules.__struct_fields__)}",
+                "the rules to change, one or more of "
+                f"{', '.join(PlacementRules.__struct_fields__)}",
                 placement_checks.PLACEMENT_MASK,
                 minItems=1,
             ),

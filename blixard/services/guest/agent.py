@@ -38,7 +38,7 @@ async def exec_in_vm(ctx: Request, request: r.ExecInVmRequest) -> AsyncIterator[
         environment=request.environment,
         timeout_seconds=float(request.timeout_seconds or EXEC_SECONDS),
     )
-    lost = f"whether {command.argv[0]!r} has ended is not known, and it may still run there"
+    lost = f"the result of {command.argv[0]!r} is unknown, and it may still run there"
     async with (
         minding_moves(ctx.core, record, lost, Reason.EXEC_INTERRUPTED),
         aclosing(ctx.core.hypervisor().run_in_guest(record.uuid, command)) as outputs,
@@ -68,7 +68,7 @@ async def copy_to_vm(ctx: Request, request: r.CopyToVmRequest) -> r.CopyToVmRepl
     body = ctx.call.body
     assert body is not None
     record = await _begin(ctx, request.name, _subject(request))
-    lost = f"whether {request.path or request.directory} is whole there is not known; copy it again"
+    lost = f"{request.path or request.directory} may be incomplete in the guest; copy it again"
     guests, body = ctx.core.hypervisor(), _as_declared(request, body)
     async with minding_moves(ctx.core, record, lost):
         if request.directory:
@@ -93,7 +93,7 @@ async def copy_from_vm(
     read = guests.read_directory if request.directory else guests.read_from_guest
     path = request.path or _directory(request)
     async with (
-        minding_moves(ctx.core, record, f"{path} did not come whole; copy it again"),
+        minding_moves(ctx.core, record, f"{path} was not copied completely; copy it again"),
         aclosing(read(record.uuid, path)) as parts,
     ):
         async for part in parts:
@@ -128,7 +128,8 @@ async def _begin(ctx: Request, name: str, subject: str) -> VmRecord:
     if record.state in _OFF:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {record.name} is {record.state}: its guest agent answers while it runs",
+            f"VM {record.name} is {record.state}: the guest agent is available only while the VM "
+            "is running",
             field="name",
         )
     subject = subject[:SUBJECT_CHARACTERS_MAX]
@@ -145,9 +146,11 @@ async def _as_declared(
         hashed.update(data)
         size += len(data)
         if request.size_bytes and size > request.size_bytes:
-            raise invalid("size_bytes", f"more than {request.size_bytes} bytes arrived")
+            raise invalid("size_bytes", f"received more than {request.size_bytes} bytes")
         yield data
     if request.size_bytes and size != request.size_bytes:
-        raise invalid("size_bytes", f"{size} bytes arrived, not {request.size_bytes}")
+        raise invalid("size_bytes", f"received {size} bytes, expected {request.size_bytes}")
     if request.sha256 and hashed.hexdigest() != request.sha256:
-        raise invalid("sha256", f"what arrived has the SHA-256 {hashed.hexdigest()}")
+        raise invalid(
+            "sha256", f"does not match the received data, whose SHA-256 is {hashed.hexdigest()}"
+        )

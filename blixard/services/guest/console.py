@@ -121,7 +121,7 @@ async def enter_watch(stack: AsyncExitStack, directory: Path) -> FileWatch | Non
     except OSError as error:
         raise BlixardError(
             Code.RESOURCE_EXHAUSTED,
-            f"cannot watch {directory}: {error.strerror}; the host limits watches by the sysctls "
+            f"cannot watch {directory}: {error.strerror}; check the host's sysctls "
             "fs.inotify.max_user_instances and fs.inotify.max_user_watches",
             retry_after=1.0,
         ) from error

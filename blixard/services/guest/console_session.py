@@ -63,7 +63,8 @@ class Consoles:
         if record.state in OFF:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"VM {record.name} is {record.state}: it has a console while it runs",
+                f"VM {record.name} is {record.state}: the console is available only while the VM "
+                "is running",
                 field="name",
             )
         async with self._session(ctx, record, request.force) as (session, stream):
@@ -79,7 +80,7 @@ class Consoles:
                 (ended,) = await asyncio.gather(typing, return_exceptions=True)
         if session.successor:
             raise BlixardError(
-                Code.CONFLICT, f"{session.successor} took the console of {record.name} over"
+                Code.CONFLICT, f"{session.successor} took over the console of {record.name}"
             )
         if isinstance(ended, BlixardError) and ended.code is Code.INVALID_ARGUMENT:
             raise ended
@@ -97,8 +98,8 @@ class Consoles:
         if before is not None and not force:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{before.holder} has the console of {record.name} open: end that session, or "
-                "take it over by force",
+                f"{before.holder} has the console of {record.name} open: end that session, or use "
+                "force to take it over",
             )
         # Register before the first await, so that only one of two concurrent callers succeeds.
         self._open[record.uuid] = session
@@ -175,5 +176,5 @@ async def _write(session: _Session, stream: ConsoleStream, data: bytes) -> None:
 def _data(item: Value) -> bytes:
     assert isinstance(item, r.ConsoleInput)
     if item.name or item.force:
-        raise invalid("name", "only the first item names the VM; the others carry data alone")
+        raise invalid("name", "only the first item may name the VM; later items carry only data")
     return item.data

@@ -39,7 +39,8 @@ async def converse(ctx: Request, request: r.DisplayInput) -> AsyncIterator[r.Dis
     if record.state in OFF:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {record.name} is {record.state}: it has a display while it runs",
+            f"VM {record.name} is {record.state}: the display is available only while the VM is "
+            "running",
             field="name",
         )
     async with _session(ctx, record) as (session, stream):
@@ -55,7 +56,7 @@ async def converse(ctx: Request, request: r.DisplayInput) -> AsyncIterator[r.Dis
     if node := await went_to(ctx.core, record.uuid):
         # A viewer cannot switch servers, because compressed frames depend on earlier frames.
         raise BlixardError(
-            Code.CONFLICT, f"VM {record.name} moved to {node}: connect to its display again"
+            Code.CONFLICT, f"VM {record.name} migrated to {node}: reconnect to its display"
         )
     if isinstance(ended, Exception):
         raise ended
@@ -84,10 +85,10 @@ def _explained(record: VmRecord, error: BlixardError) -> BlixardError:
     """Add advice to the error for a guest that runs without a display."""
     if error.field != "graphics":
         return error
-    first = "" if record.spec.graphics is Graphics.VNC else "give it graphics=vnc and "
+    first = "" if record.spec.graphics is Graphics.VNC else "set graphics=vnc and "
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"VM {record.name} was started without a display: {first}restart it",
+        f"VM {record.name} was started without a display: {first}restart the VM",
         field="graphics",
     )
 
@@ -116,5 +117,5 @@ async def _write(session: _Session, stream: DisplayStream, data: bytes) -> None:
 def _data(item: Value) -> bytes:
     assert isinstance(item, r.DisplayInput)
     if item.name:
-        raise invalid("name", "only the first item names the VM; the others carry data alone")
+        raise invalid("name", "only the first item may name the VM; later items carry only data")
     return item.data

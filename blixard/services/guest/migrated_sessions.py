@@ -68,7 +68,9 @@ async def minding_moves(
             raise
         # Not UNAVAILABLE, which would tell the client that a retry is safe.
         raise BlixardError(
-            Code.DEADLINE_EXCEEDED, f"VM {vm.name} moved to {node} meanwhile: {lost}", reason=reason
+            Code.DEADLINE_EXCEEDED,
+            f"VM {vm.name} migrated to {node} during the call: {lost}",
+            reason=reason,
         ) from error
 
 

@@ -102,7 +102,7 @@ def possible(state: ClusterState, replicas: int, field: str = "replicas") -> int
     if replicas > len(state.nodes):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{replicas} copies need {replicas} nodes: the cluster has {len(state.nodes)}",
+            f"{replicas} replicas require {replicas} nodes, but the cluster has {len(state.nodes)}",
             field=field,
         )
     return replicas
@@ -147,7 +147,7 @@ def _known(state: ClusterState, on: tuple[str, ...], field: str = "on") -> tuple
             names = ", ".join(sorted(state.nodes))
             raise BlixardError(
                 Code.NOT_FOUND,
-                f"there is no node {selector} (nodes: {names}); for a label write KEY=VALUE",
+                f"there is no node {selector} (nodes: {names}); to select by label, use KEY=VALUE",
                 field=field,
             )
     return on
@@ -166,7 +166,8 @@ def _able(
         ):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"node {selector} fetches no images: p2p.enable_image_sharing is false there",
+                f"node {selector} cannot fetch images: p2p.enable_image_sharing is false on that "
+                "node",
                 field=field,
             )
     return on

@@ -180,7 +180,9 @@ class ImageImports:
             if stored is None:
                 return _elsewhere(ctx, request, record)
             if request.format not in {None, stored.format}:
-                raise invalid("format", f"the content is {stored.format.value}")
+                raise invalid(
+                    "format", f"does not match the content, which is {stored.format.value}"
+                )
             return await self._record(ctx, request, stored)
 
     async def _record(
@@ -282,11 +284,11 @@ async def _warnings(core: Core, request: ImportRequest, stored: StoredImage) -> 
         and image_sources.headers(request)
         and parse_url(request.url).scheme == "http"
     ):
-        found.append("over http the password and the headers travel unencrypted: use https")
+        found.append("the password and headers are sent unencrypted over http: use https")
     if request.format is ImageFormat.RAW and await core.images.is_archive(stored.sha256):
         found.append(
-            "the archive itself is the raw disk, as declared: for the disk in it, delete the "
-            "image and import it without a format"
+            "the archive itself was imported as a raw disk, as declared: to use the disk inside "
+            "the archive, delete the image and import it without a format"
         )
     return tuple(found)
 

@@ -93,7 +93,7 @@ class Arrivals:
             await self.sweep()
         except BlixardError as error:
             self._doubtful = True
-            _log.error("cannot look for images without a record", error=str(error))
+            _log.error("failed to scan for orphaned images", error=str(error))
 
     async def _remove(self, sha256: str) -> None:
         try:
@@ -103,6 +103,8 @@ class Arrivals:
                     await remove()
         except BlixardError as error:
             self._doubtful = True  # the file is in use; the next sweep removes it
-            _log.warning("cannot remove an image yet", sha256=sha256, error=str(error))
+            _log.warning(
+                "failed to remove orphaned image, will retry", sha256=sha256, error=str(error)
+            )
         else:
-            _log.info("removed an image that no record names", sha256=sha256)
+            _log.info("removed orphaned image", sha256=sha256)

@@ -166,8 +166,8 @@ def check_same_content(record: ImageRecord, sha256: str) -> None:
     if record.sha256 != sha256:
         raise BlixardError(
             Code.ALREADY_EXISTS,
-            f"image {record.key} exists with sha256 {record.sha256}, not {sha256}; an image's "
-            "content never changes: choose another version",
+            f"image {record.key} already exists with sha256 {record.sha256}, not {sha256}; image "
+            "content is immutable: choose another version",
             field="version",
         )
 
@@ -192,8 +192,8 @@ def check_same_source(record: ImageRecord, sums: Checksums) -> None:
         return
     raise BlixardError(
         Code.ALREADY_EXISTS,
-        f"image {record.key} exists, made of a file with {had}, not {given}; an image's content "
-        "never changes: choose another version",
+        f"image {record.key} already exists and was imported from a file with {had}, not {given}; "
+        "image content is immutable: choose another version",
         field="version",
     )
 

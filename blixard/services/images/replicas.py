@@ -75,7 +75,9 @@ def check_here(core: Core, node: str) -> None:
         raise BlixardError(
             Code.NOT_FOUND, f"there is no node {node} (nodes: {names})", field="node"
         )
-    raise BlixardError(Code.UNAVAILABLE, f"{core.node} is not {node}: ask again", retry_after=0.1)
+    raise BlixardError(
+        Code.UNAVAILABLE, f"the request for {node} reached {core.node}: try again", retry_after=0.1
+    )
 
 
 async def _copy(core: Core, image: StoredImage, records: list[ImageRecord]) -> r.ImageCopy:
@@ -98,6 +100,6 @@ def _reason(state: ClusterState, node: str, records: list[ImageRecord]) -> str:
     """Return why a node must keep a replica, or '' if the replica may be evicted."""
     sha256 = records[0].sha256
     if (vm := users_on(state, node).get(sha256)) is not None:
-        return f"{user_named(state, vm)} needs it"
+        return f"{user_named(state, vm)} needs the image"
     asked = asked_for(records, state.nodes[node]) if node in state.nodes else None
     return predicted(state, node).get(sha256, "") if asked is None else asked[1]

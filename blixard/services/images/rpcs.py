@@ -44,7 +44,7 @@ _MAYBE_IMAGE = {"name": optional(IMAGE_NAME), "version": optional(IMAGE_VERSION)
 def _check_apply_image(request: r.ApplyVmImageRequest) -> None:
     image_sources.check_import(request)
     if not request.sha256 and not request.checksum and not request.absent:
-        raise invalid("sha256", "missing: the SHA-256 of the content that is to be present")
+        raise invalid("sha256", "missing: the SHA-256 of the image's content")
 
 
 def _check_get_image(request: r.GetVmImageRequest) -> None:
@@ -126,7 +126,7 @@ RPCS = (
         distribution.set_image_rules,
         {
             "update_mask": required(
-                f"the rules to change, of {', '.join(ImageRules.__struct_fields__)}",
+                f"the rules to change, one or more of {', '.join(ImageRules.__struct_fields__)}",
                 image_checks.RULES_MASK,
                 minItems=1,
             ),

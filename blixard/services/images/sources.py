@@ -38,12 +38,14 @@ def expected(request: Declaring, listed: str | None = None) -> Checksums:
     name = _file_name(request)
     first = checksums.parse(request.sha256, name, "sha256")
     if first.sha512:
-        raise invalid("sha256", "128 digits are a SHA-512: give it as checksum")
+        raise invalid("sha256", "a value with 128 digits is a SHA-512: pass it as checksum")
     if listed is None and list_url(request):
         return first
     second = checksums.parse(request.checksum if listed is None else listed or " ", name)
     if first.sha256 and second.sha256 not in {"", first.sha256}:
-        raise invalid("checksum", "it is another SHA-256 than sha256 gives: give one")
+        raise invalid(
+            "checksum", "is a SHA-256 that differs from sha256: set only one of the two fields"
+        )
     return Checksums(sha256=first.sha256 or second.sha256, sha512=second.sha512)
 
 
@@ -64,7 +66,7 @@ def headers(request: r.FetchVmImageRequest) -> dict[str, str]:
 def check_import(request: Declaring) -> None:
     """Raise INVALID_ARGUMENT if the checksums cannot be parsed."""
     if checksums.is_url(request.checksum) and not list_url(request):
-        raise invalid("checksum", "only an import from a URL reads a list at an address")
+        raise invalid("checksum", "a checksum list URL is supported only when importing from a URL")
     expected(request)
 
 
@@ -72,9 +74,9 @@ def check_upload(request: r.UploadVmImageRequest) -> None:
     """Run `check_import`, and allow an offset only for a resumable upload."""
     check_import(request)
     if request.offset_bytes and not (request.resumable and request.offset_sha256):
-        raise invalid("offset_bytes", "goes together with resumable and offset_sha256")
+        raise invalid("offset_bytes", "requires resumable and offset_sha256")
     if request.offset_bytes > request.size_bytes:
-        raise invalid("offset_bytes", "it is more than size_bytes, the whole file's length")
+        raise invalid("offset_bytes", "exceeds size_bytes, the total length of the file")
 
 
 def check_fetch(request: r.FetchVmImageRequest) -> None:
@@ -83,7 +85,9 @@ def check_fetch(request: r.FetchVmImageRequest) -> None:
     if address := list_url(request):
         if not address.lower().startswith("https:"):
             raise invalid(
-                "checksum", "over http anybody can change a list: give https, or its line"
+                "checksum",
+                "a checksum list can be tampered with over http: use https, or pass the file's "
+                "line from the list",
             )
         try:
             parse_url(address)
@@ -91,37 +95,47 @@ def check_fetch(request: r.FetchVmImageRequest) -> None:
             raise invalid("checksum", error.message) from None
     if not expected(request) and not address and scheme == "http":
         raise invalid(
-            "sha256", "missing: over http only the content's hash tells that nobody changed it"
+            "sha256",
+            "missing: a checksum is required over http, because nothing else protects the content "
+            "from tampering",
         )
     if scheme not in WEB and (request.username or request.password or request.headers):
-        raise invalid("url", "a user, a password and headers are for http and https")
+        raise invalid(
+            "url", "a username, password and headers are supported only for http and https"
+        )
     if ":" in request.username:
-        raise invalid("username", "it has a colon: the password is given apart")
+        raise invalid("username", "must not contain a colon: pass the password separately")
     if (request.username or request.password) and "authorization" in map(
         str.lower, request.headers
     ):
-        raise invalid("headers", "Authorization does not go together with a user and a password")
+        raise invalid(
+            "headers", "an Authorization header cannot be combined with a username or password"
+        )
 
 
 def _check_headers(given: Mapping[str, str], field: str) -> None:
     """Validate HTTP headers. Errors never quote a value or malformed name, which may be secret."""
     if len(given) > HEADERS_MAX:
-        raise invalid(field, f"{len(given)} are too many: at most {HEADERS_MAX}")
+        raise invalid(field, f"too many headers ({len(given)}): the maximum is {HEADERS_MAX}")
     for name, value in given.items():
         if not _HEADER_NAME.fullmatch(name):
-            raise invalid(field, "a name is not that of a header, as Authorization is")
+            raise invalid(
+                field, "contains an invalid header name (a valid example is Authorization)"
+            )
         if name.lower() in _OWN_HEADERS:
-            raise invalid(field, f"{v.shown(name)} is for the node to set")
+            raise invalid(field, f"{v.shown(name)} is reserved: the node sets this header")
         if len(value) > SECRET_BYTES_MAX or not _HEADER_VALUE.fullmatch(value):
             raise invalid(
-                field, f"{v.shown(name)} is not one line of at most {SECRET_BYTES_MAX} ASCII bytes"
+                field,
+                f"the value of {v.shown(name)} must be one line of at most {SECRET_BYTES_MAX} "
+                "ASCII bytes",
             )
 
 
 def _at_most(length: int) -> Rule:
     def check(value: str, field: str) -> None:
         if len(value) > length:
-            raise invalid(field, f"it has {len(value)} characters: at most {length}")
+            raise invalid(field, f"too long ({len(value)} characters): the maximum is {length}")
 
     return Rule(check, {"maxLength": length})
 

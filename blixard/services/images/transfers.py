@@ -209,12 +209,12 @@ class _Listing:
 def no_room(node: str, lacking_bytes: int, want: Want) -> str:
     """Return the message for a transfer that cannot start for lack of disk space."""
     limit = (
-        f"; a prefetch fills the image store to {CALM_PERCENT}% at most"
+        f"; a prefetch fills the image store to at most {CALM_PERCENT}%"
         if want.priority is Priority.PREFETCH
         else ""
     )
     size = format_bytes(lacking_bytes)
-    return f"{node} lacks {size} of room for it ({lacking_bytes} bytes){limit}"
+    return f"{node} needs {size} more free space for the image ({lacking_bytes} bytes){limit}"
 
 
 def _matches(request: r.ListImageTransfersRequest, image: ImageRecord) -> bool:

@@ -59,7 +59,9 @@ async def discard_foreign_domain(
         await in_thread(partial(remove_volume, Path(volume.disk_path)))
     else:
         await ctx.core.hypervisor().discard_foreign(request.domain, orphans.left(ctx.core))
-    _log.warning("removed what was left of a VM", domain=request.domain, by=ctx.call.principal.name)
+    _log.warning(
+        "removed orphaned domain or volume", domain=request.domain, by=ctx.call.principal.name
+    )
     return r.DiscardForeignDomainReply()
 
 

@@ -62,7 +62,7 @@ async def _import_archive(
     """Import an ExportVm archive, with the caller's overrides and new identities for the NICs."""
     manifest = await reader.head()
     if request.root_disk:
-        raise invalid("root_disk", "an archive of vm export has only one disk: leave it out")
+        raise invalid("root_disk", "an archive from vm export has only one disk: omit root_disk")
     spec = _named(manifest.spec, request.name or manifest.spec.name)
     spec = replace(spec, nics=fitting.on_networks(nics.anew(spec.nics), request.networks))
     spec = replace(spec, **import_changes(request))

@@ -53,11 +53,11 @@ class ArchiveReader:
         sums = read_sums(await self._small(SUMS, SUMS_MAX))
         data = await self._small(MANIFEST, MANIFEST_MAX)
         if hashlib.sha256(data).hexdigest() != sums[MANIFEST]:
-            raise refused(f"is damaged: {MANIFEST} has another SHA-256 than {SUMS} says")
+            raise refused(f"is damaged: the SHA-256 of {MANIFEST} does not match {SUMS}")
         manifest = read_manifest(data)
         self.disk_name, self.disk_bytes = await self._header(*DISKS)
         if self.disk_name not in sums:
-            raise refused(f"has no sum of {self.disk_name} in {SUMS}")
+            raise refused(f"has no checksum for {self.disk_name} in {SUMS}")
         self.disk_sha256 = sums[self.disk_name]
         return manifest
 
@@ -107,7 +107,7 @@ class ArchiveReader:
     async def whole(self, name: str, size: int, limit: int) -> bytes:
         """Return the complete content of a member, which may have at most `limit` bytes."""
         if size > limit:
-            raise refused(f"has a {name} of {size} bytes: at most {limit}")
+            raise refused(f"contains {name} with {size} bytes: the maximum is {limit}")
         data = await self._take(size, name)
         await self._skip_padding(size)
         return data
@@ -118,19 +118,19 @@ class ArchiveReader:
         while (piece := await self._next()) is not None:
             extra += len(piece)
             if extra > FILLING_MAX:
-                raise refused("goes on after its end")
+                raise refused("has trailing data after its end")
 
     async def end(self) -> None:
         """Check that only the end-of-archive marker follows the disk."""
-        if await self._take(len(END), "its end") != END:
-            raise refused(f"holds more than {SUMS}, {MANIFEST} and {self.disk_name}")
+        if await self._take(len(END), "the end-of-archive marker") != END:
+            raise refused(f"contains files other than {SUMS}, {MANIFEST} and {self.disk_name}")
         extra = bytes(self._buffer)
         while (piece := await self._next()) is not None:
             extra += piece
             if len(extra) > RECORD_BYTES:
                 break
         if extra.strip(b"\0") or len(extra) > RECORD_BYTES:
-            raise refused("goes on after its end")
+            raise refused("has trailing data after its end")
 
     async def _next(self) -> bytes | None:
         """Return the next part of the body, or None at its end. Never reads past the end."""
@@ -146,7 +146,7 @@ class ArchiveReader:
         name, size = read_header(await self._take(BLOCK_BYTES, " or ".join(due)))
         if name not in due:
             printable = shown(name.encode("utf-8", "replace").decode())
-            raise refused(f"has {printable} where {' or '.join(due)} is due")
+            raise refused(f"contains {printable} where {' or '.join(due)} is expected")
         return name, size
 
     async def _skip_padding(self, size: int) -> None:
@@ -162,4 +162,4 @@ class ArchiveReader:
     async def _more(self, count: int, name: str) -> None:
         """Buffer at least `count` bytes."""
         if len(self._buffer) < count and len(await self.peek(count)) < count:
-            raise refused(f"is cut: it ends after {self._done} bytes, in {name}")
+            raise refused(f"is truncated: it ends after {self._done} bytes, in {name}")

@@ -61,7 +61,7 @@ async def export_vm(ctx: Request, request: r.ExportVmRequest) -> AsyncIterator[r
                     disk = item.result
                 else:
                     yield r.VmArchivePart(prepared_bytes=item[0])
-        assert disk is not None, "what is watched ends with its result, or raises"
+        assert disk is not None, "the task yields its result or raises"
         head = partial(_head, record, await _boot_state(core, record))
         async with aclosing(_parts(core, head, file.fileno(), *disk)) as parts:
             async for part in parts:
@@ -76,7 +76,7 @@ def _nameless(directory: Path) -> BinaryIO:
 @asynccontextmanager
 async def scratch(core: Core) -> AsyncIterator[BinaryIO]:
     """Provide an empty, unnamed file in the directory that holds the VMs' disks."""
-    with storage_errors(core.files.vms, "make a file for the export"):
+    with storage_errors(core.files.vms, "create a temporary file for the export"):
         file = await in_thread(partial(_nameless, core.files.vms), undo=lambda made: made.close())
     try:
         yield file
@@ -101,7 +101,7 @@ async def _put_together(
     if format_ is None:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {record.name} was started or deleted while it was exported",
+            f"VM {record.name} was started or deleted during the export",
             field="name",
         )
     hashing = Rehash(fd)

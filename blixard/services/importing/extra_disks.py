@@ -52,14 +52,14 @@ class Cargo:
     async def volume(self, name: str) -> AsyncIterator[int]:
         """Provide an empty file, to which the block writes a volume in qcow2 format."""
         path = self._core.files.volume(draw_uuid(self._core.random))
-        with storage_errors(path.parent, f"make the volume {name}"):
+        with storage_errors(path.parent, f"create volume {name}"):
             file = await in_thread(partial(PendingFile, path), undo=PendingFile.close)
         self._files[name] = file
         yield file.fd
-        with storage_errors(path.parent, f"write the volume {name}"):
+        with storage_errors(path.parent, f"write volume {name}"):
             await in_thread(file.flush)
             header = await in_thread(partial(read_header, Path(f"/proc/self/fd/{file.fd}")))
-        assert header is not None, "it is open"
+        assert header is not None, "the file is open"
         self.note_size(name, header.size_bytes)
 
     def note_size(self, name: str, size_bytes: int) -> None:
@@ -87,7 +87,7 @@ class Cargo:
     async def deliver(self, spec: VmSpec, commit: Callable[[], Awaitable[Outcome]]) -> Outcome:
         """Put the files in place and commit. Remove them if the VM was certainly not created."""
         try:
-            with storage_errors(self._core.files.vms, f"keep the files of {spec.name}"):
+            with storage_errors(self._core.files.vms, f"store the files of {spec.name}"):
                 await in_thread(partial(self._place, spec))
         except BaseException:
             await in_thread(self._remove)

@@ -118,7 +118,7 @@ class _Checksums:
         """Yield a warning for each disk that the manifest does not cover."""
         for part in self._machine.parts if self._manifest.present else ():
             if not self._manifest.algorithms(part.file_names):
-                yield f"{_shown(part)} is not verified: the .mf file has no checksum for it"
+                yield f"{_shown(part)} was not verified: the .mf file has no checksum for it"
 
 
 class _Files:
@@ -169,13 +169,13 @@ class _Files:
             if part not in self._machine.disks:
                 continue
             if not dry_run or self._sizes:
-                raise refused(f"lacks {words(part.file_name)}, the file of disk {part.label}")
+                raise refused(f"is missing {words(part.file_name)}, the file of disk {part.label}")
             if part.backing_file:
                 raise _is_overlay(part)
 
     def root_disk(self) -> StoredImage:
         """Return the stored root disk. Available after `take_in`, except in a dry run."""
-        assert self._root is not None, "take_in refuses an archive without it"
+        assert self._root is not None, "an archive without a root disk was rejected"
         return self._root
 
     def root_size_bytes(self) -> int:
@@ -190,17 +190,20 @@ class _Files:
                 yield self._warnings[part]
             if 0 < (size := self._sizes.get(part, 0)) <= part.size_bytes - MIB:
                 yield (
-                    f"disk {part.label} has the size of its file's content, {format_bytes(size)}, "
-                    f"not {format_bytes(part.size_bytes)} as the description says"
+                    f"disk {part.label} uses the actual size of its file's content, "
+                    f"{format_bytes(size)}, instead of {format_bytes(part.size_bytes)} from the "
+                    "description"
                 )
 
     def _part_named(self, name: str) -> Part | None:
         places = [n for n, part in self._due.items() if name in {str(n), *part.file_names}]
         if len(places) > 1:
-            raise refused(f"has {words(name)}, which is the name of {len(places)} files")
+            raise refused(
+                f"contains {words(name)}, which matches {len(places)} files in the description"
+            )
         if not places:
             if name in self._taken:
-                raise refused(f"has several files named {words(name)}: keep one")
+                raise refused(f"contains several files named {words(name)}: keep only one")
             return None
         self._taken.add(name)
         return self._due.pop(places[0])
@@ -231,7 +234,9 @@ class _Files:
             raise _is_overlay(part)
         else:  # a placeholder lets a user try a description before the disks have been copied
             self._sizes[part] = 0
-            self._warnings[part] = f"{_shown(part)} is an empty file, which a real import refuses"
+            self._warnings[part] = (
+                f"{_shown(part)} is an empty file, which the actual import will reject"
+            )
 
     def _note(self, part: Part, head: bytes, size_bytes: int) -> None:
         self._sizes[part] = size_bytes
@@ -254,7 +259,9 @@ class _Files:
             await foreign_disks.write_out(self._core, stored, fd, ImageFormat.QCOW2)
 
     async def _state(self, part: Part, size: int) -> None:
-        too_large = refused(f"has a disk where {part.label} belongs: {words(part.file_name)}")
+        too_large = refused(
+            f"contains a disk where {part.label} is expected: {words(part.file_name)}"
+        )
         if part.format == ImageFormat.RAW:
             if size > SMALL_MAX:
                 raise too_large
@@ -281,6 +288,6 @@ def _shown(part: Part) -> str:
 def _is_overlay(part: Part) -> BlixardError:
     return invalid(
         "",
-        f"{_shown(part)} has the backing file {part.backing_file}; {FLATTEN}, and give that file "
+        f"{_shown(part)} has the backing file {part.backing_file}; {FLATTEN}, and pass that file "
         f"with --file {part.label}=PATH",
     )

@@ -54,7 +54,7 @@ async def receive(
         yield reader, None
     elif form is Form.TAR and _begins_with_description(await reader.peek(_PREFIX_BYTES)):
         member = await reader.member()
-        assert member is not None, "the prefix has it"
+        assert member is not None, "the prefix contains the description"
         name, size = member
         data = await reader.whole(words(name), size, reading.DESCRIPTION_MAX)
         yield reader, Description(name, data)
@@ -82,11 +82,16 @@ def _is_export(start: bytes) -> bool:
         return name in {vm_archive.SUMS, vm_archive.MANIFEST}
     form = _form(start)
     if form in _PACKED:
-        raise refused(f"holds a {form} file, not a tar archive: unpack it, and import the content")
+        raise refused(
+            f"contains a {form} file, not a tar archive: unpack the file, and import its content"
+        )
     if form is not Form.RAW or start[510:512] == b"\x55\xaa":
-        raise refused(f"is no tar archive but a {form} disk: {reading.BARE_DISK_REMEDY}")
+        raise refused(f"is a {form} disk, not a tar archive: {reading.BARE_DISK_REMEDY}")
     if b"Envelope" in start or b"<domain" in start:
-        raise refused("is no tar archive but a bare description: pack it with its disks, using tar")
+        raise refused(
+            "is only a VM description, not a tar archive: use tar to pack it together with its "
+            "disks"
+        )
     return True
 
 
@@ -124,8 +129,8 @@ def _find(archive: Spool) -> Description | None:
                 return Description(
                     name, archive.read(offset, min(size, reading.DESCRIPTION_MAX + 1))
                 )
-    names = words(", ".join(member.name for member in members)) or "no file"
+    names = words(", ".join(member.name for member in members)) or "no files"
     raise refused(
-        f"holds {names}: it has no description of a machine (.ovf, .conf or .xml), and does not "
-        f"begin with {vm_archive.SUMS} as an archive of vm export does"
+        f"contains {names}: it has no VM description (.ovf, .conf or .xml), and does not begin "
+        f"with {vm_archive.SUMS} as an archive from vm export does"
     )

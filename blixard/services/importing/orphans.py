@@ -37,7 +37,7 @@ def volumes(core: Core) -> tuple[ForeignDomain, ...]:
         ForeignDomain(
             name=f"{VOLUME}{file.stem}",
             disk_path=str(file),
-            problem="it is a volume: blixard image import takes a copy of its file",
+            problem="this is a volume: use blixard image import to copy its file",
             left_over=True,
         )
         for file in files

@@ -74,7 +74,7 @@ class Landing:
         """Preview the VM, without details that need its disk. :raises BlixardError: if rejected."""
         state = self._ctx.rehearse(self._decide(self._ctx.core.state, _outline(disk_bytes), cargo))
         record = state.vm(self._wish.spec.name)
-        assert record is not None, "or it was refused"
+        assert record is not None, "the dry run would have raised"
         vm = views.vm(record, state)
         size = vm.spec.disk_mib if disk_bytes else self._wish.spec.disk_mib
         spec = replace(vm.spec, image="", disk_mib=size)
@@ -88,7 +88,7 @@ class Landing:
             outcome = await ctx.commit(
                 lambda state: Decision(body=self._decide(state, stored, cargo))
             )
-            assert outcome is not None, "there is always something to do"
+            assert outcome is not None, "an import always proposes a command"
             return outcome
 
         async with ctx.core.image_ports.copies.keep(stored.sha256):
@@ -97,12 +97,12 @@ class Landing:
     def _check_free(self, state: ClusterState) -> None:
         name = self._wish.spec.name
         if (old := state.vm(name)) is not None:
-            being = "is being deleted" if old.deleting else "exists already"
+            being = "is being deleted" if old.deleting else "already exists"
             message = f"VM {name} {being}: choose another name"
             raise BlixardError(Code.ALREADY_EXISTS, message, field="spec.name")
         for volume in self._volumes:
             if volume in state.volumes:
-                message = f"volume {volume} exists already: delete it, or choose another name"
+                message = f"volume {volume} already exists: delete it, or choose another name"
                 raise BlixardError(Code.ALREADY_EXISTS, message, field="spec.name")
 
     def _decide(self, state: ClusterState, stored: StoredImage, cargo: Cargo) -> c.ImportVm:
@@ -166,11 +166,14 @@ def _image(core: Core, state: ClusterState, name: str, stored: StoredImage) -> I
     if old is not None:
         return replace(image, name=old.name, version=old.version, metadata=old.metadata)
     if image.key in state.images:
-        raise invalid("spec.name", f"image {image.key} exists with another content: name another")
+        raise invalid(
+            "spec.name",
+            f"image {image.key} already exists with different content: choose another name",
+        )
     if image.key in core.machine.state.images:  # belongs to a tenant outside the caller's scope
         raise BlixardError(
             Code.ALREADY_EXISTS,
-            f"there is an image {image.key} that is not yours: choose another name",
+            f"image {image.key} already exists and belongs to another tenant: choose another name",
             field="spec.name",
         )
     return image

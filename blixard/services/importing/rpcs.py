@@ -17,7 +17,7 @@ RPCS = (
         discard_foreign_domain,
         {
             "domain": required(
-                "the name of a domain that is left over on the node", line(DOMAIN_MAX), minLength=1
+                "the name of an orphaned domain on the node", line(DOMAIN_MAX), minLength=1
             )
         },
     ),

@@ -29,7 +29,7 @@ class Spool:
 
     def errors(self) -> AbstractContextManager[None]:
         """Return a context manager that translates the OSErrors of code that uses `fd`."""
-        return storage_errors(self._directory, "use a temporary file of an import")
+        return storage_errors(self._directory, "use a temporary file for the import")
 
     def size(self) -> int:
         """Return the file's length."""
@@ -64,7 +64,7 @@ class Spool:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
                 f"{self._directory} has no space for a temporary copy of the upload: free some "
-                "space there, and import it again",
+                "space, and import again",
             )
 
     def _write(self, data: bytes, offset: int) -> None:

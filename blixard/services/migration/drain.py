@@ -166,7 +166,7 @@ def _rehearsed(ctx: Request, planned: Planned) -> r.PlanReply:
     first = under_way(state)
     if isinstance(body, c.BeginPlan) and first is not None:
         ctx.judging.change(ctx.core, ctx.call, body)
-        warnings = (*warnings, f"operation {first.id} ({first.kind}) has to end first")
+        warnings = (*warnings, f"operation {first.id} ({first.kind}) must finish first")
     else:
         ctx.rehearse(body)
     return r.PlanReply(

@@ -38,7 +38,7 @@ async def look(core: Core, planned: OperationRecord) -> r.MeasureVmReply | None:
     if found is not None and planned.way is MigrationWay.LIVE and found.why_not_live:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {vm.name} can move offline alone, not while it runs: {found.why_not_live}",
+            f"VM {vm.name} cannot be live-migrated, only migrated offline: {found.why_not_live}",
             field="offline",
             reason=Reason.OFFLINE_ONLY,
         )
@@ -56,8 +56,8 @@ async def measured(core: Core, vm: VmRecord) -> r.MeasureVmReply | None:
         return r.MeasureVmReply(why_not_live=error.message)
     if found is None or not found.why_not_live:
         return found
-    delete = "delete its snapshots, or " if vm.kept_snapshots else ""
-    remedy = f"{delete}migrate it first with: blixard vm migrate {vm.name} --offline"
+    delete = "delete the VM's snapshots, or " if vm.kept_snapshots else ""
+    remedy = f"{delete}migrate the VM first with: blixard vm migrate {vm.name} --offline"
     return replace(found, why_not_live=f"{found.why_not_live} ({remedy})")
 
 

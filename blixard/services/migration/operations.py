@@ -56,7 +56,7 @@ async def migrate_vm(ctx: Request, request: r.MigrateVmRequest) -> r.MigrateVmRe
                 operation=replace(view(expected, ctx.core.state), seconds_left=seconds)
             )
     outcome = await ctx.commit(lambda state: Decision(body=_planned(state, move, files)))
-    assert outcome is not None, "a move always has something to do"
+    assert outcome is not None, "a migration always proposes a command"
     found = ctx.core.state.operations.get(outcome.key)
     return r.MigrateVmReply(operation=None if found is None else view(found, ctx.core.state))
 
@@ -115,7 +115,8 @@ async def get_operation(ctx: Request, request: r.GetOperationRequest) -> r.Opera
             why = f" ({message})" if message else ""
             raise BlixardError(
                 Code.DEADLINE_EXCEEDED,
-                f"operation {found.id} was {found.state} after {request.wait_seconds:g} s{why}",
+                f"operation {found.id} was still {found.state} after {request.wait_seconds:g} "
+                f"s{why}",
             ) from error
     return _reply(core.state, request.id)
 
@@ -162,7 +163,8 @@ async def admit_migration(ctx: Request, request: r.AdmitMigrationRequest) -> r.A
     if found.source != ctx.call.asked or found.target != ctx.core.node:
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"operation {found.id} moves VM {found.name} from {found.source} to {found.target}",
+            f"operation {found.id} migrates VM {found.name} from {found.source} to "
+            f"{found.target}, and only the source may call the target",
             field="id",
         )
     return r.AdmitMigrationReply(offer=await ctx.core.guest_ports().migrations.admit(found))

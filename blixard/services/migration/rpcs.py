@@ -30,7 +30,9 @@ def _at_once(value: int, field: str) -> None:
         raise invalid(field, f"{value} is out of range: 0 to {AT_ONCE_MAX}")
 
 
-_OPERATION = {"id": required("the operation's id, as its list has it", line(OPERATION_ID_MAX))}
+_OPERATION = {
+    "id": required("the operation's ID, as shown in the list of operations", line(OPERATION_ID_MAX))
+}
 _PLAN = {
     "at_once": Rule(_at_once, {"minimum": 0, "maximum": AT_ONCE_MAX}),
     "deadline_seconds": seconds(WAIT_SECONDS_MAX),
@@ -39,7 +41,7 @@ _PLAN = {
 
 def _check_migrate(request: r.MigrateVmRequest) -> None:
     if request.live_migration and request.offline:
-        raise invalid("offline", "does not go together with live_migration")
+        raise invalid("offline", "cannot be combined with live_migration")
 
 
 RPCS = (
@@ -88,7 +90,8 @@ RPCS = (
         {
             **_OPERATION,
             "host_is_off": required(
-                "look whether the host is off, for then alone may the copy go on"
+                "confirm that the source's host is powered off; only then can the VM resume on "
+                "the target"
             ),
         },
         level=c.MOVING_LEVEL,

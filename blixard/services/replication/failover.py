@@ -53,8 +53,8 @@ async def recover_vm(ctx: Request, request: r.RecoverVmRequest) -> r.RecoverVmRe
             return _as_it_is(core, vm)
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"node {vm.node} answers, and has the disks of VM {vm.name}, which are newer than any "
-            "copy: blixard vm migrate moves it",
+            f"node {vm.node} is reachable and has the disks of VM {vm.name}, which are newer than "
+            "any replica: use blixard vm migrate instead",
             field="name",
         )
 
@@ -67,9 +67,12 @@ async def recover_vm(ctx: Request, request: r.RecoverVmRequest) -> r.RecoverVmRe
         # The fencing statement holds only for that host, and a report of loss for those disks.
         same = now is not None and now.permit_epoch == vm.permit_epoch
         if now is None or not same or (lost and now.revision != vm.revision):
-            raise BlixardError(Code.CONFLICT, f"VM {vm.name} changed meanwhile: look at it again")
+            raise BlixardError(
+                Code.CONFLICT,
+                f"VM {vm.name} changed during the failover request: check its status and try again",
+            )
         if not lost and not why_unknown(state, now.node):
-            raise BlixardError(Code.FAILED_PRECONDITION, f"node {now.node} answers again")
+            raise BlixardError(Code.FAILED_PRECONDITION, f"node {now.node} is reachable again")
         found = plan_recovery(
             state,
             now,
@@ -82,7 +85,7 @@ async def recover_vm(ctx: Request, request: r.RecoverVmRequest) -> r.RecoverVmRe
         if backup and backup.created_at_ms > found.told.copy_at_ms and not found.told.off_since:
             notes = (*notes, newer_backup_note(now, backup))
         if not lost and not request.host_is_off:
-            notes = (*notes, f"node {now.node} does not answer: the failover needs host_is_off")
+            notes = (*notes, f"node {now.node} is unreachable: the failover requires host_is_off")
         return Planned(found.body, replace(found.told, at_ms=core.now_ms(), notes=notes))
 
     planned = plan(core.state)
@@ -90,14 +93,16 @@ async def recover_vm(ctx: Request, request: r.RecoverVmRequest) -> r.RecoverVmRe
     if request.dry_run:
         return _reply(core, vm, planned.told, changed=True)
     if lost and not await _asked(core, vm, end_guest=True):
-        raise BlixardError(Code.FAILED_PRECONDITION, f"the disks of VM {vm.name} are there again")
+        raise BlixardError(
+            Code.FAILED_PRECONDITION, f"the disks of VM {vm.name} are available again"
+        )
 
     def decide(state: ClusterState) -> Decision:
         found = plan(state)
         return Decision(body=found.body, memo=msgspec.msgpack.encode(found.told))
 
     outcome = await ctx.commit(decide)
-    assert outcome is not None, "a recovery always has something to do"
+    assert outcome is not None, "a failover always proposes a command"
     return _reply(core, core.state.vms.get(vm.uuid, vm), _memo.decode(outcome.memo), changed=True)
 
 
@@ -117,8 +122,8 @@ def _as_it_is(core: Core, vm: VmRecord) -> r.RecoverVmReply:
     if vm.recovering and vm.report.state is VmState.FAILED:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {vm.name} is on {vm.node} already, but {vm.report.message}. blixard vm start "
-            f"{vm.name} tries that again",
+            f"VM {vm.name} is already on {vm.node}, but has failed: {vm.report.message}. Run "
+            f"blixard vm start {vm.name} to try again",
             field="name",
         )
     return _reply(core, vm, told(vm) if vm.is_recovered else None, changed=False)
@@ -143,7 +148,7 @@ async def _lost(core: Core, vm: VmRecord, request: r.RecoverVmRequest) -> str | 
         except BlixardError as error:
             if error.code is not Code.UNAVAILABLE:
                 raise
-            silent = f"node {vm.node} does not say whether it has the disks ({error.message})"
+            silent = f"node {vm.node} did not report whether it has the disks ({error.message})"
     if not request.host_is_off and not request.dry_run:
         raise fencing_required(silent, vm.name)
     await wait_until_silent(core, vm.node, silent)
@@ -171,7 +176,7 @@ async def _asked(core: Core, vm: VmRecord, *, end_guest: bool) -> str:
                 else:
                     assert isinstance(reply, r.CheckVmDisksReply)
                     return reply.lost
-    raise BlixardError(Code.UNAVAILABLE, f"node {vm.node} has not answered", retry_after=1.0)
+    raise BlixardError(Code.UNAVAILABLE, f"node {vm.node} did not respond", retry_after=1.0)
 
 
 async def check_vm_disks(ctx: Request, request: r.CheckVmDisksRequest) -> r.CheckVmDisksReply:
@@ -187,7 +192,10 @@ async def _checked(core: Core, request: r.CheckVmDisksRequest) -> r.CheckVmDisks
     await core.consensus.read_index()
     vm = core.vm(request.name)
     if vm.node != core.node or vm.revision != request.revision:
-        raise BlixardError(Code.CONFLICT, f"VM {vm.name} changed meanwhile: look at it again")
+        raise BlixardError(
+            Code.CONFLICT,
+            f"VM {vm.name} changed during the failover request: check its status and try again",
+        )
     if vm.recovering:  # no guest has run here
         failed = vm.report.state is VmState.FAILED
         return r.CheckVmDisksReply(lost=f"on {vm.node}, {vm.report.message}" if failed else "")

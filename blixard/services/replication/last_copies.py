@@ -33,7 +33,7 @@ async def check_before_removal(core: Core, node: str) -> None:
             try:
                 reason = unreachable.get(vm.node) or await lost_disks(core, vm)
             except BlixardError as error:
-                reason = f"its disks could not be checked: {error.message}"
+                reason = f"the VM's disks could not be checked: {error.message}"
                 if error.code is Code.UNAVAILABLE:  # do not wait for that node once per VM
                     unreachable[vm.node] = reason
         if reason:
@@ -53,7 +53,7 @@ def check_before_leaving(state: ClusterState, node: str) -> None:
     :raises BlixardError: FAILED_PRECONDITION if the node stores a complete replica.
     """
     vms = replicated_on(state, node)
-    doubts = {vm.name: f"its disks on node {vm.node} cannot be checked" for vm in vms}
+    doubts = {vm.name: f"the VM's disks on node {vm.node} cannot be checked" for vm in vms}
     _refuse(state, node, doubts)
 
 
@@ -62,7 +62,7 @@ def _refuse(state: ClusterState, node: str, doubts: Mapping[str, str]) -> None:
     if doubts:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{node} has {losses.described(state, node, doubts)}. Repair each such VM or fail it "
-            "over with 'blixard vm recover' first, or say that the data is lost",
+            f"{node} has {losses.described(state, node, doubts)}. First repair each of these VMs "
+            "or fail it over with 'blixard vm recover', or confirm the data loss with data_lost",
             field="data_lost",
         )

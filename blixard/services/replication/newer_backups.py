@@ -47,12 +47,12 @@ def newer_backup_note(vm: VmRecord, backup: VmBackup) -> str:
     """Return a note about the backup that explains how to use it instead of the replica."""
     taken = datetime.fromtimestamp(backup.created_at_ms // 1000, UTC)
     return (
-        f"backup {backup.id} of {taken:%Y-%m-%d %H:%M:%S} UTC is newer than the replica. To use "
-        f"it, stop the VM after the failover and run: blixard vm backup restore {vm.name} "
+        f"backup {backup.id} from {taken:%Y-%m-%d %H:%M:%S} UTC is newer than the replica. To use "
+        f"the backup, stop the VM after the failover and run: blixard vm backup restore {vm.name} "
         f"{backup.id} --store {backup.store} --replace"
     )
 
 
 def _log_failure(error: BaseException) -> None:
     details = None if isinstance(error, BlixardError) else error
-    _log.warning("cannot look for backups before a failover", error=str(error), exc_info=details)
+    _log.warning("failed to search for backups before failover", error=str(error), exc_info=details)

@@ -27,7 +27,11 @@ RPCS = (
     Rpc(
         r.DeleteOldDiskRequest,
         old_disks.delete_old_disk,
-        {"id": required("its id, as the list has it", line(OPERATION_ID_MAX))},
+        {
+            "id": required(
+                "the old disk's ID, as shown in the list of old disks", line(OPERATION_ID_MAX)
+            )
+        },
         level=RECOVERY_LEVEL,
     ),
 )

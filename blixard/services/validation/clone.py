@@ -29,12 +29,12 @@ def adopt_vm(request: r.AdoptVmRequest) -> None:
     if request.domain == request.spec.name:
         raise invalid(
             "spec.name",
-            "must be another than the domain's, which keeps it: rename the VM once the domain is "
-            "undefined",
+            "must differ from the domain's name, which stays in use: rename the VM after the "
+            "domain is undefined",
         )
     given = given_fields(request.spec, request.update_mask)
     if "image" in given:
-        raise invalid("spec.image", "is made of the domain's disk: leave it out")
+        raise invalid("spec.image", "is created from the domain's disk: omit this field")
     v.vm_spec(request.spec, given)
 
 
@@ -43,8 +43,12 @@ def origin(request: r.ApplyVmRequest) -> None:
     given = {"clone_of": request.clone_of, "new_name": request.new_name}
     for field, name in given.items():
         if name and request.state is DesiredState.ABSENT:
-            raise invalid(field, "has no meaning for a VM that is to be absent")
+            raise invalid(field, "cannot be used with state absent")
     if all(given.values()):
-        raise invalid("new_name", "not together with clone_of: rename it in a step of its own")
+        raise invalid(
+            "new_name", "cannot be combined with clone_of: rename the VM in a separate request"
+        )
     if request.from_snapshot and not request.clone_of:
-        raise invalid("from_snapshot", "is a snapshot of the VM to clone: name that in clone_of")
+        raise invalid(
+            "from_snapshot", "requires clone_of, which names the VM that has the snapshot"
+        )

@@ -52,9 +52,9 @@ def not_paused(message: str) -> Rule:
 
 def _size(value: int, field: str) -> None:
     if value < 0:
-        raise invalid(field, f"{value} is too small: at least 0")
+        raise invalid(field, f"{value} is too small: the minimum is 0")
     if value > SIZE_MAX:
-        raise invalid(field, f"{value} is too large: at most {SIZE_MAX}")
+        raise invalid(field, f"{value} is too large: the maximum is {SIZE_MAX}")
 
 
 ANY_TENANT = Rule(partial(v.tenant, shared=True), VM_NAME.keywords)
@@ -62,7 +62,7 @@ TENANT = Rule(v.tenant, {**VM_NAME.keywords, "not": {"const": SHARED}})
 OWNER = {"tenant": optional(TENANT)}
 IMAGE_OWNER = {"tenant": optional(ANY_TENANT)}
 NAME = {"name": VM_NAME}
-NEW_POWER = not_paused("a new VM is running or stopped: pause it once it runs")
+NEW_POWER = not_paused("a new VM must be running or stopped: pause the VM after it has started")
 SIZE = Rule(_size, {"minimum": 0})
 NODE = {"node": optional(VM_NAME)}
 SECRET = {"id": TOKEN_ID, "secret_sha256": SHA256}

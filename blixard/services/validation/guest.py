@@ -28,14 +28,16 @@ def _command(value: tuple[str, ...], field: str) -> None:
 def _environment(value: Mapping[str, str], field: str) -> None:
     for name in value:
         if not _VARIABLE.fullmatch(name):
-            right = "letters, digits and underscores, no digit first"
-            raise invalid(field, f"{v.shown(name)} is no name of a variable: {right}")
+            right = "use letters, digits and underscores, and do not start with a digit"
+            raise invalid(field, f"{v.shown(name)} is not a valid variable name: {right}")
 
 
 def _stdin(value: bytes, field: str) -> None:
     if len(value) > STDIN_BYTES_MAX:
-        problem = f"{len(value)} bytes are too many: at most {STDIN_BYTES_MAX}"
-        raise invalid(field, f"{problem}; copy a file into the guest and read that")
+        problem = f"too large ({len(value)} bytes): the maximum is {STDIN_BYTES_MAX}"
+        raise invalid(
+            field, f"{problem}; copy the data into a file in the guest and read that file instead"
+        )
 
 
 def _mode(value: int, field: str) -> None:
@@ -71,9 +73,12 @@ def one_place(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> None:
     if not request.directory:
         _file(request.path, "path")
     elif request.path:
-        raise invalid("directory", "does not go together with path")
+        raise invalid("directory", "cannot be combined with path")
     elif isinstance(request, r.CopyToVmRequest) and request.mode:
-        raise invalid("mode", "is for a file: those in a directory have the archive's")
+        raise invalid(
+            "mode",
+            "applies only to a single file: files in a directory keep their modes from the archive",
+        )
 
 
 def arguments(request: r.ExecInVmRequest) -> None:
@@ -82,8 +87,14 @@ def arguments(request: r.ExecInVmRequest) -> None:
     for name, value in request.environment.items():
         size += len(name) + _size(f"environment.{name}", value)
     if size > ARGUMENTS_BYTES_MAX:
-        problem = f"with the environment {size} bytes are too many: at most {ARGUMENTS_BYTES_MAX}"
-        raise invalid("command", f"{problem}; copy a file into the guest and name it")
+        problem = (
+            f"too large together with the environment ({size} bytes): the maximum is "
+            f"{ARGUMENTS_BYTES_MAX}"
+        )
+        raise invalid(
+            "command",
+            f"{problem}; copy the data into a file in the guest and pass that file's path instead",
+        )
 
 
 def _size(field: str, text: str) -> int:
@@ -93,4 +104,4 @@ def _size(field: str, text: str) -> int:
     try:
         return len(text.encode()) + 1
     except UnicodeEncodeError:
-        raise invalid(field, "must be text that UTF-8 can hold") from None
+        raise invalid(field, "must be text that can be encoded as UTF-8") from None

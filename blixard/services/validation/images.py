@@ -33,20 +33,21 @@ def metadata(given: Mapping[str, str]) -> None:
     v.string_map(given, "metadata", entries=METADATA_ENTRIES_MAX)
     size = sum(len(key.encode()) + len(value.encode()) for key, value in given.items())
     if size > METADATA_BYTES_MAX:
-        raise invalid("metadata", f"{size} bytes are too many: at most {METADATA_BYTES_MAX}")
+        raise invalid("metadata", f"too large ({size} bytes): the maximum is {METADATA_BYTES_MAX}")
     for key, value in given.items():
         found = _KNOWN_SECRET.search(value) or _URL_PASSWORD.search(value)
         if found or is_secret_key(key) or redact_text(value) != value:
             raise invalid(
                 f"metadata.{key}",
-                "looks like a secret, and everybody who sees the image can read it: leave it out",
+                "looks like a secret, and everyone who can see the image can read its metadata: "
+                "remove this entry",
             )
 
 
 def selectors(value: tuple[str, ...], field: str) -> None:
     """Validate node selectors: a name, a label or `*`. :raises BlixardError: INVALID_ARGUMENT."""
     if len(value) > SELECTORS_MAX:
-        raise invalid(field, f"{len(value)} are too many: at most {SELECTORS_MAX}")
+        raise invalid(field, f"too many selectors ({len(value)}): the maximum is {SELECTORS_MAX}")
     for selector in value:
         key, is_label, text = selector.partition("=")
         if is_label:
@@ -67,7 +68,7 @@ def mask(fields: tuple[str, ...]) -> Rule:
     def check(value: tuple[str, ...], field: str) -> None:
         for name in value:
             if name not in fields:
-                raise invalid(field, f"{v.shown(name)} is none of {', '.join(fields)}")
+                raise invalid(field, f"{v.shown(name)} is not one of {', '.join(fields)}")
 
     return Rule(check, {"items": {"type": "string", "enum": list(fields)}})
 
@@ -91,16 +92,16 @@ def some_nodes(request: r.PrefetchVmImageRequest | r.PinVmImageRequest) -> None:
     """Require at least one node selector, unless the request cancels or unpins."""
     every = request.unpin if isinstance(request, r.PinVmImageRequest) else request.cancel
     if not request.on and not every:
-        raise invalid("on", "missing: a node's name, a label as KEY=VALUE, or * for all nodes")
+        raise invalid("on", "missing: a node name, a label as KEY=VALUE, or * for all nodes")
 
 
 def transfers(request: r.ListImageTransfersRequest | r.WatchImageTransfersRequest) -> None:
     """Reject a version without an image name."""
     if request.version and not request.name:
-        raise invalid("name", "missing: a version is that of an image")
+        raise invalid("name", "missing: an image name is required when a version is given")
 
 
 def rules(request: r.SetImageRulesRequest) -> None:
     """Require at least one replica."""
     if "replicas" in request.update_mask and request.rules.replicas < 1:
-        raise invalid("rules.replicas", f"{request.rules.replicas} is too small: at least 1")
+        raise invalid("rules.replicas", f"{request.rules.replicas} is too small: the minimum is 1")

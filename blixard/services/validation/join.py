@@ -15,18 +15,18 @@ VERSION_MAX = 64
 
 def _node_name(value: str, field: str) -> None:
     if not FORMS["name"].accepts(value):
-        raise invalid(field, f"{v.shown(value)} cannot name a node")
+        raise invalid(field, f"{v.shown(value)} is not a valid node name")
 
 
 def certificate_request(value: str, field: str = "certificate_request") -> None:
     """Check only the length of a PKCS #10 request."""
     if len(value) > REQUEST_MAX:
-        raise invalid(field, f"has {len(value)} characters: at most {REQUEST_MAX}")
+        raise invalid(field, f"too long ({len(value)} characters): the maximum is {REQUEST_MAX}")
 
 
 def _addresses(value: tuple[str, ...], field: str) -> None:
     if not 1 <= len(value) <= ADDRESSES_MAX:
-        raise invalid(field, f"name from 1 to {ADDRESSES_MAX} members, HOST:PORT")
+        raise invalid(field, f"give 1 to {ADDRESSES_MAX} node addresses as HOST:PORT")
     for member_address in value:
         address(member_address, field)
 

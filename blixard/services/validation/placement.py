@@ -22,4 +22,6 @@ def placement_rules(request: r.SetPlacementRulesRequest) -> None:
     """Reject limits of zero, which let no VM start. :raises BlixardError: INVALID_ARGUMENT."""
     for name in ("memory_per_mille", "cpus_per_mille"):
         if name in request.update_mask and getattr(request.rules, name) < 1:
-            raise invalid(f"rules.{name}", "0 is too small: no VM could start; at least 1")
+            raise invalid(
+                f"rules.{name}", "0 would prevent every VM from starting: the minimum is 1"
+            )

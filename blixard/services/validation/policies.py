@@ -12,7 +12,7 @@ def _text(value: str, field: str) -> None:
     """Check only the length of a policy. Cedar validates the content."""
     size = len(value.encode())
     if size > POLICY_BYTES_MAX:
-        raise invalid(field, f"{size} bytes are too many: at most {POLICY_BYTES_MAX}")
+        raise invalid(field, f"too large ({size} bytes): the maximum is {POLICY_BYTES_MAX}")
 
 
 def _limit(value: int, field: str) -> None:

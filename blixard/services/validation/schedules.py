@@ -27,7 +27,7 @@ _MASKABLE = (
 def _texts(most: int, each: Rule) -> Rule:
     def check(value: tuple[str, ...], field: str) -> None:
         if len(value) > most:
-            raise invalid(field, f"{len(value)} are too many: at most {most}")
+            raise invalid(field, f"too many items ({len(value)}): the maximum is {most}")
         for text in value:
             each.check(text, field)
 
@@ -37,7 +37,7 @@ def _texts(most: int, each: Rule) -> Rule:
 def _every(value: int, field: str) -> None:
     if not s.EVERY_SECONDS_MIN <= value <= s.EVERY_SECONDS_MAX:
         days = s.EVERY_SECONDS_MAX // 86400
-        raise invalid(field, f"{value} seconds are out of range: a minute to {days} days")
+        raise invalid(field, f"{value} seconds is out of range: 1 minute to {days} days")
 
 
 def _count(value: int, field: str) -> None:
@@ -48,7 +48,7 @@ def _count(value: int, field: str) -> None:
 def _mask(value: tuple[str, ...], field: str) -> None:
     for name in value:
         if name not in _MASKABLE:
-            raise invalid(field, f"{v.shown(name)} is none of {', '.join(_MASKABLE)}")
+            raise invalid(field, f"{v.shown(name)} is not one of {', '.join(_MASKABLE)}")
 
 
 def _within(rules: Mapping[str, Rule]) -> Rule:
@@ -98,15 +98,17 @@ def _checked(spec: s.BackupScheduleSpec) -> s.BackupScheduleSpec:
     """Require exactly one way to select VMs and one way to give times. Defaults to UTC."""
     ways = [name for name in _WHICH if getattr(spec, name)]
     if not ways:
-        raise invalid("spec.vms", "missing: which VMs, by name, by labels, or all")
+        raise invalid("spec.vms", "missing: select VMs by name, by labels, or all VMs")
     if len(ways) > 1:
-        raise invalid(f"spec.{ways[1]}", "say in one way which VMs: by name, by labels, or all")
+        raise invalid(
+            f"spec.{ways[1]}", "select VMs in only one way: by name, by labels, or all VMs"
+        )
     if spec.weekdays and not spec.at:
-        raise invalid("spec.weekdays", "belong to a time of day, and not to an interval")
+        raise invalid("spec.weekdays", "can only be used with times of day, not with an interval")
     if spec.every_seconds and spec.at:
-        raise invalid("spec.at", "say in one way when: by an interval, or by times of day")
+        raise invalid("spec.at", "give either an interval or times of day, not both")
     if not spec.every_seconds and not spec.at:
-        raise invalid("spec.at", "missing: when, as a time of day or as an interval")
+        raise invalid("spec.at", "missing: a time of day or an interval")
     return replace(spec, time_zone=spec.time_zone or "UTC")
 
 

@@ -58,11 +58,11 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
     )
     if not (why := why_unknown(state, record.node)):
         return seen
-    before = f"it was {seen.state.value}" + (f" ({seen.message})" if seen.message else "")
+    before = f"the VM was {seen.state.value}" + (f" ({seen.message})" if seen.message else "")
     return replace(
         seen,
         state=seen.state if record.deleting else VmState.UNKNOWN,
-        message=f"{why}; before, {before}",
+        message=f"{why}; at the last report, {before}",
         since_ms=silent_since(state, record.node),
     )
 
@@ -73,13 +73,13 @@ def _moving(record: VmRecord, state: ClusterState) -> str:
     return (
         ""
         if operation is None
-        else f"moves from {operation.source} to {operation.target} (operation {operation.id})"
+        else f"migrating from {operation.source} to {operation.target} (operation {operation.id})"
     )
 
 
 def gone_vm(uuid: str, name: str) -> Vm:
     """Return a placeholder for a VM that was deleted between a change and its reply."""
-    message = "it has been deleted since: only its name and UUID are known"
+    message = "the VM has since been deleted: only its name and UUID are known"
     return Vm(
         uuid=uuid, spec=VmSpec(name=name), status=VmStatus(state=VmState.DELETING, message=message)
     )

@@ -89,13 +89,15 @@ def _why_late(vm: VmRecord, replica: StandbyRecord, state: ClusterState) -> str:
     if why := why_unknown(state, vm.node):
         return why
     if vm.moving:
-        return "nothing is sent while the VM moves"
+        return "replication is paused while the VM migrates"
     if lacks_image(state, vm, replica.node):
-        return f"it is still to fetch image {vm.image}"
+        return f"the replica node has not fetched image {vm.image} yet"
     if replica.error:
         return replica.error
     why = (
-        "the changes are still on their way" if replica.is_whole else "the first copy is on its way"
+        "the changes are still being transferred"
+        if replica.is_whole
+        else "the initial transfer is in progress"
     )
     if vm.spec.quiesce_replicas is Quiesce.AUTO and vm.report.agent_connected is True:
         return f"{why}, or the guest agent is still freezing the file systems"

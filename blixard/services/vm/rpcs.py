@@ -67,12 +67,15 @@ def _check_apply_vm(request: r.ApplyVmRequest) -> None:
 def _check_wait_vm(request: r.WaitVmRequest) -> None:
     console = WaitCondition.CONSOLE in request.conditions
     if console != bool(request.console_text):
-        raise invalid("console_text", "belongs to the condition 'console': give both or neither")
+        raise invalid(
+            "console_text",
+            "must be used together with the condition 'console': give both or neither",
+        )
 
 
 def _check_apply_volume(request: r.ApplyVolumeRequest) -> None:
     if request.size_mib and request.absent:
-        raise invalid("size_mib", "does not go together with absent")
+        raise invalid("size_mib", "cannot be combined with absent")
 
 
 _snapshots, _volumes = SnapshotService(), VolumeService()
@@ -166,7 +169,9 @@ RPCS = (
         {
             **OWNER,
             "domain": required(
-                "the name of a domain of the node that is not ours", line(DOMAIN_MAX), minLength=1
+                "the name of a libvirt domain on the node that Blixard does not manage",
+                line(DOMAIN_MAX),
+                minLength=1,
             ),
             **_NEW_VM,
             "networks": NETWORKS,
@@ -184,7 +189,10 @@ RPCS = (
         _snapshots.revert_vm_snapshot,
         {
             **_SNAPSHOT,
-            "power": not_paused("running, stopped, or left out: as it was when it was taken"),
+            "power": not_paused(
+                "must be running or stopped; omit it to use the power state that the snapshot was "
+                "taken in"
+            ),
         },
     ),
     Rpc(r.ListVmSnapshotsRequest, _snapshots.list_vm_snapshots, NAME),

@@ -313,8 +313,11 @@ def _power_wish(name: str, state: DesiredState, action: PowerAction | None = Non
 
 def _why_not_deleted(record: VmRecord, state: ClusterState) -> str:
     if why := why_unknown(state, record.node):
-        return f"VM {record.name} may still be {record.state}, for {why}: force, or wait for it"
-    return f"VM {record.name} is {record.state}: stop it first, or force"
+        return (
+            f"VM {record.name} may still be {record.state}, because {why}: use force, or wait "
+            "until the node is reachable"
+        )
+    return f"VM {record.name} is {record.state}: stop it first, or use force"
 
 
 def _existing(state: ClusterState, name: str, field: str) -> None:

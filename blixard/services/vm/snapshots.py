@@ -126,7 +126,7 @@ class _Waiting:
         """Return whether the wait is over. :raises BlixardError: see `wait_vm_snapshot`."""
         record = self._core.state.vms.get(self.uuid)
         if record is None:
-            message = f"VM {self._request.name} was deleted while it was waited for"
+            message = f"VM {self._request.name} was deleted during the wait"
             raise BlixardError(Code.NOT_FOUND, message, field="name")
         self._under_way = under_way(record, self._request.snapshot)
         return not self._under_way

@@ -29,7 +29,7 @@ async def start_vm_alone(ctx: Request, request: r.StartVmAloneRequest) -> r.VmRe
     if await _decides(core):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"the cluster has its majority: start {vm.name} the usual way",
+            f"the cluster has quorum: start {vm.name} normally",
             field="name",
         )
     record_alone(core, ctx.call, vm)
@@ -44,11 +44,11 @@ async def start_vm_alone(ctx: Request, request: r.StartVmAloneRequest) -> r.VmRe
 
 def _why_not(core: Core, vm: VmRecord) -> str:
     if vm.node != core.node:
-        return f"VM {vm.name} is on {vm.node}: only there it can start alone"
+        return f"VM {vm.name} is on {vm.node}: only that node can start it without quorum"
     if vm.deleting:
         return f"VM {vm.name} is being deleted"
     if vm.moving is not UNSET:
-        return f"VM {vm.name} is being moved, and may be whole on the other host alone"
+        return f"VM {vm.name} is migrating, and only the other node may have its complete data"
     return ""
 
 

@@ -34,7 +34,7 @@ class VolumeService:
 
         def planned(state: ClusterState) -> VolumePlan:
             if (old := state.volumes.get(request.name)) is not None:
-                being = "is being deleted" if old.deleting else "exists already"
+                being = "is being deleted" if old.deleting else "already exists"
                 raise BlixardError(
                     Code.ALREADY_EXISTS, f"volume {request.name} {being}", field="name"
                 )
@@ -127,7 +127,7 @@ async def _settle(core: Core, name: str, seconds: float) -> None:
         detail = f": {volume.report.message}" if volume and volume.report.message else ""
         state = volume.state.value if volume else "gone"
         raise BlixardError(
-            Code.DEADLINE_EXCEEDED, f"after {seconds:g} s volume {name} is still {state}{detail}"
+            Code.DEADLINE_EXCEEDED, f"volume {name} is still {state} after {seconds:g} s{detail}"
         ) from error
 
 

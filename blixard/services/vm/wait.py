@@ -116,7 +116,7 @@ class _Waiter:
         if self.record is None:
             if set(self._conditions) == {_W.ABSENT}:
                 return True
-            gone = "was deleted while it was waited for" if self._uuid else "does not exist"
+            gone = "was deleted during the wait" if self._uuid else "does not exist"
             raise BlixardError(Code.NOT_FOUND, f"VM {self._name} {gone}", field="name")
         self._check_answers(self.record)
         self._unmet = unmet(self.record, self._conditions)
@@ -132,13 +132,14 @@ class _Waiter:
             return
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {record.name}: {why}. What was ordered is noted, and done when it is back",
+            f"VM {record.name}: {why}. The request is recorded, and will be carried out when the "
+            "node is reachable again",
             field="node",
         )
 
     async def _find_text(self, record: VmRecord) -> bool:
         if record.node != self._core.node:
-            message = f"VM {record.name} moved to {record.node}, with its log: ask again"
+            message = f"VM {record.name} and its console log migrated to {record.node}: try again"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=0.1)
         if record.power is Power.RUNNING and not record.settled:
             return False  # the log still holds the output of an earlier boot

@@ -88,8 +88,8 @@ def _found(state: ClusterState, request: Any, spec: VmSpec, subject: Subject) ->
     if spec.network_config and "network_config" in given:
         found += [f"network_config, {problem}" for problem in network.problems(spec.network_config)]
     found += [
-        f"{fwd.listener} is open to all who reach the VM's host, where vm.forward_beyond_loopback "
-        "is true on that node: the guest alone guards it"
+        f"{fwd.listener} is open to anyone who can reach the VM's host if "
+        "vm.forward_beyond_loopback is true on that node: only the guest protects this port"
         for nic in (spec.nics if "nics" in given else ())
         for fwd in nic.forwards or ()
         if not fwd.is_local
@@ -124,7 +124,7 @@ def _same_addresses(state: ClusterState, subject: Subject) -> Iterator[str]:
             continue
         if duplicates := sorted(addresses & network.static_addresses(other.spec.network_config)):
             yield (
-                f"network_config: {', '.join(duplicates[:ADDRESSES_SHOWN])} is the address of VM "
-                f"{other.name} too, on network {min(common)}: give this VM another one, or the two "
-                "disturb each other"
+                f"network_config: VM {other.name} also uses "
+                f"{', '.join(duplicates[:ADDRESSES_SHOWN])} on network {min(common)}: give this "
+                "VM a different address to avoid an address conflict"
             )

@@ -218,7 +218,7 @@ class GrpcClient:
             return unavailable(self._target, error.details() or error.code().name)
         return BlixardError(
             Code.INTERNAL,
-            f"{self._target} answered {error.code().name} without a Blixard error: "
+            f"{self._target} responded with {error.code().name} and no Blixard error: "
             f"{error.details()}",
         )
 
@@ -285,4 +285,4 @@ def _encoded(request: Value) -> bytes:
     try:
         return convert.encode(request)
     except (TypeError, ValueError) as error:
-        raise BlixardError(Code.INVALID_ARGUMENT, f"the request cannot be sent: {error}") from error
+        raise BlixardError(Code.INVALID_ARGUMENT, f"cannot encode the request: {error}") from error

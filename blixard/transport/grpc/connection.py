@@ -188,7 +188,7 @@ class Connection(asyncio.Protocol):
 
         With unread input, the kernel would reset the connection and the reason would be lost.
         """
-        _log.info("a client of gRPC was cut off", reason=str(fault))
+        _log.info("disconnected a gRPC client", reason=str(fault))
         self._cut_off = True
         self._session.close(fault.reason)
         self._transport.write(self._session.output(0))
@@ -242,7 +242,7 @@ class Connection(asyncio.Protocol):
             return
         unsent = self._transport.get_write_buffer_size()
         if self._unsent is not None and unsent >= self._unsent:
-            _log.info("a client of gRPC was cut off", reason="it takes no answers")
+            _log.info("disconnected a gRPC client", reason="the client is not reading responses")
             self._transport.abort()
         self._unsent = unsent
 
@@ -306,4 +306,4 @@ def _text(data: bytes) -> str:
 
 
 def _failed(error: BaseException) -> None:
-    _log.error("a call ended on a defect", exc_info=error)
+    _log.error("unexpected error in a gRPC call", exc_info=error)

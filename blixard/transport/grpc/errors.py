@@ -116,7 +116,7 @@ def _at_once(coroutine: Coroutine[Any, Any, Any]) -> Any:
     except StopIteration as done:
         return done.value
     coroutine.close()
-    raise AssertionError("a call that is done has a status")
+    raise AssertionError("a finished call must have a status")
 
 
 def _cut(text: str, limit: int) -> str:

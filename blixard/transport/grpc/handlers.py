@@ -213,7 +213,7 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
         if frame is None or not frame.HasField("request"):
             raise BlixardError(
                 Code.INVALID_ARGUMENT,
-                "an upload's first frame carries its request",
+                "the first frame of an upload must contain the request",
                 field="request",
             )
         return convert.from_message(method.request, frame.request)
@@ -232,7 +232,9 @@ class Methods(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
             frame = _frame(method, data)
             if frame.HasField("request"):
                 raise BlixardError(
-                    Code.INVALID_ARGUMENT, "only the first frame carries a request", field="request"
+                    Code.INVALID_ARGUMENT,
+                    "only the first frame may contain a request",
+                    field="request",
                 )
             if not frame.data:
                 return
@@ -278,5 +280,5 @@ async def abort(
 def _stalled(limits: Limits) -> BlixardError:
     return BlixardError(
         Code.DEADLINE_EXCEEDED,
-        f"the body stalled: nothing usable within {limits.read_seconds:g} s",
+        f"timed out reading the request body after {limits.read_seconds:g} s",
     )

@@ -34,7 +34,9 @@ class Health(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # grpc has n
     async def Check(self, request: Any, context: Any) -> Any:  # noqa: N802 - the protocol's name
         """Return the status of one service, or NOT_FOUND if it is not served here."""
         if request.service not in self._services:
-            await context.abort(grpc.StatusCode.NOT_FOUND, f"no service {request.service!r} here")
+            await context.abort(
+                grpc.StatusCode.NOT_FOUND, f"there is no service {request.service!r}"
+            )
         return health_pb2.HealthCheckResponse(status=self._status(request.service))
 
     async def Watch(  # noqa: N802 - the protocol's name

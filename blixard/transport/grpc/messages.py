@@ -75,18 +75,18 @@ class Assembler:
         if self._encoding not in _PACKED:
             raise Refused(
                 grpc.StatusCode.UNIMPLEMENTED,
-                f"messages packed by {self._encoding[:40] or 'nothing'} are not taken: "
-                "use gzip or deflate",
+                f"message encoding {self._encoding[:40] or 'none'} is not supported for "
+                "compressed messages: use gzip or deflate",
             )
         unpacking = zlib.decompressobj(_ZLIB_OR_GZIP)
         try:
             data = unpacking.decompress(message, self._limit + 1)
         except zlib.error as error:
             raise Refused(
-                grpc.StatusCode.INTERNAL, f"a message cannot be unpacked: {error}"
+                grpc.StatusCode.INTERNAL, f"cannot decompress a message: {error}"
             ) from error
         if len(data) > self._limit:
-            raise self._too_long("that was packed")
+            raise self._too_long("that was decompressed")
         return data
 
     def _too_long(self, which: str) -> Refused:

@@ -214,7 +214,7 @@ class ServerCall:
             return self._ending(_Aborted(*status_of(error)))
         except Exception:
             _log.exception("call failed", path=dict(self._metadata).get(":path"))
-            details = "the call failed inside the daemon: its log says more"
+            details = "the call failed with an internal error: see the daemon's log"
             return self._ending(Refused(grpc.StatusCode.UNKNOWN, details))
         self._begin()
         return DONE
@@ -223,7 +223,7 @@ class ServerCall:
         handler = self._handler
         request: Any = self if handler.request_streaming else await anext(self, None)
         if request is None:
-            raise Refused(grpc.StatusCode.INVALID_ARGUMENT, "the call came without a request")
+            raise Refused(grpc.StatusCode.INVALID_ARGUMENT, "the call contains no request")
         if not handler.response_streaming:
             reply = await (handler.stream_unary or handler.unary_unary)(request, self)
             self._send(self._written(reply))
@@ -271,7 +271,7 @@ class ServerCall:
             self._task.cancel()
 
     def _late(self) -> None:
-        self._refuse(Refused(grpc.StatusCode.DEADLINE_EXCEEDED, "the call's time is over"))
+        self._refuse(Refused(grpc.StatusCode.DEADLINE_EXCEEDED, "the call's deadline was exceeded"))
 
     def _read(self) -> None:
         """Credit the consumed bytes to the client's flow control window."""

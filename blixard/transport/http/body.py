@@ -17,8 +17,8 @@ from blixard.transport.status import TooLongError
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 _TEXTS = ("application/x-www-form-urlencoded", "application/json")
 _AS_IT_IS = (
-    "send the file's bytes alone, as application/octet-stream: with curl, "
-    "-H 'Content-Type: application/octet-stream' -X POST -T FILE"
+    "send only the file's raw bytes, as application/octet-stream: with curl, -H 'Content-Type: "
+    "application/octet-stream' -X POST -T FILE"
 )
 
 
@@ -80,7 +80,7 @@ async def _unless_text(
             zero = zero or b"\0" in part
             yield part
     if not zero:
-        raise invalid("Content-Type", f"the body is text ({said}), as of curl -d: {_AS_IT_IS}")
+        raise invalid("Content-Type", f"the body is text ({said}), as sent by curl -d: {_AS_IT_IS}")
 
 
 def is_unread(request: web.BaseRequest) -> bool:
@@ -101,13 +101,15 @@ async def _parts(
         except TimeoutError as error:
             raise BlixardError(
                 Code.DEADLINE_EXCEEDED,
-                f"the body stalled: nothing usable within {limits.read_seconds:g} s",
+                f"timed out reading the request body after {limits.read_seconds:g} s",
             ) from error
         except (RequestPayloadError, HttpProcessingError) as error:
-            raise BlixardError(Code.INVALID_ARGUMENT, "the body's encoding is broken") from error
+            raise BlixardError(
+                Code.INVALID_ARGUMENT, "the encoding of the request body is invalid"
+            ) from error
         except ConnectionError as error:
             raise BlixardError(
-                Code.UNAVAILABLE, "the connection was lost before the body had come"
+                Code.UNAVAILABLE, "the connection was lost before the request body was complete"
             ) from error
         if not part:
             return

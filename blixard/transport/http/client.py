@@ -203,8 +203,7 @@ class HttpClient:
         if isinstance(error, aiohttp.ClientResponseError):
             return Unreachable(
                 Code.UNAVAILABLE,
-                f"what answers at {self._address} does not speak HTTP: write grpc:// for a port "
-                "of gRPC",
+                f"the server at {self._address} does not speak HTTP: use grpc:// for a gRPC port",
                 field="endpoint",
             )
         if self._dialler is not None:
@@ -283,7 +282,8 @@ class HttpClient:
     def _foreign(self, status: int) -> BlixardError:
         return BlixardError(
             Code.UNAVAILABLE,
-            f"{self._address} answered {status} without a Blixard error: is that blixardd?",
+            f"{self._address} responded with status {status} and no Blixard error: check that the "
+            "server is blixardd",
         )
 
 
@@ -335,7 +335,7 @@ def _json(request: Value) -> bytes:
     try:
         return older_form(msgspec.json.encode(request))
     except (TypeError, ValueError) as error:
-        raise BlixardError(Code.INVALID_ARGUMENT, f"the request cannot be sent: {error}") from error
+        raise BlixardError(Code.INVALID_ARGUMENT, f"cannot encode the request: {error}") from error
 
 
 def _context(ca: str | Path) -> ssl.SSLContext:
@@ -343,5 +343,5 @@ def _context(ca: str | Path) -> ssl.SSLContext:
         return ssl.create_default_context(cafile=str(ca))
     except (OSError, ssl.SSLError) as error:
         raise BlixardError(
-            Code.FAILED_PRECONDITION, f"{ca} holds no CA certificate that can be read: {error}"
+            Code.FAILED_PRECONDITION, f"cannot read a CA certificate from {ca}: {error}"
         ) from error

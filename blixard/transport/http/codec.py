@@ -118,7 +118,9 @@ def decode_reply(cls: type[V], data: bytes) -> V:
 
 def _no_reply(cls: type[Value]) -> BlixardError:
     return BlixardError(
-        Code.INTERNAL, f"the daemon's reply is no {cls.__name__}: do the versions fit?"
+        Code.INTERNAL,
+        f"the daemon's reply is not a valid {cls.__name__}: check that the client and daemon "
+        "versions are compatible",
     )
 
 

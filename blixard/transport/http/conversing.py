@@ -49,9 +49,11 @@ async def replies(
                 raise error
             yield data
         if websocket.close_code == aiohttp.WSCloseCode.MESSAGE_TOO_BIG:
-            raise BlixardError(Code.RESOURCE_EXHAUSTED, "an item is longer than the daemon takes")
+            raise BlixardError(
+                Code.RESOURCE_EXHAUSTED, "an input item exceeds the daemon's size limit"
+            )
         if websocket.close_code != aiohttp.WSCloseCode.OK:
-            raise aiohttp.ClientConnectionError("the connection was lost in the middle of a call")
+            raise aiohttp.ClientConnectionError("the connection was lost during the call")
     finally:
         await sender.close()
 

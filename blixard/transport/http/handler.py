@@ -107,8 +107,8 @@ class Handler:
         if (page := self._pages.get(request.path)) is None:
             raise BlixardError(
                 Code.NOT_FOUND,
-                f"there is nothing at {request.path[:200]}: calls go to "
-                f"{PREFIX}<Service>/<Method>, pages are {', '.join(self._pages)}",
+                f"there is nothing at {request.path[:200]}: API calls use "
+                f"{PREFIX}<Service>/<Method>, and the other paths are {', '.join(self._pages)}",
             )
         if request.method not in ("GET", "HEAD"):
             raise WrongVerbError(request.path, "GET")
@@ -131,7 +131,8 @@ class Handler:
             if "Origin" in request.headers:
                 # A browser presents its certificate for any page, including a hostile one.
                 raise BlixardError(
-                    Code.PERMISSION_DENIED, "web pages do not call by a certificate: send a token"
+                    Code.PERMISSION_DENIED,
+                    "requests from web pages cannot authenticate with a certificate: send a token",
                 )
             return self._dispatcher.certified(certificate, counted=counted)
         return authenticate(self._dispatcher, authorization, counted=counted)
@@ -142,7 +143,9 @@ class Handler:
         if request.method != verb:
             raise WrongVerbError(request.path, verb)
         if request.headers.get("Content-Encoding", "identity").lower() != "identity":
-            raise invalid("Content-Encoding", "send the body as it is: no encoding is accepted")
+            raise invalid(
+                "Content-Encoding", "no content encoding is supported: send the body uncompressed"
+            )
         return method
 
     def _call(
@@ -213,7 +216,10 @@ class Handler:
         """Serve a browser's call. The ticket is verified before the call is dispatched."""
         key = request.path.removeprefix(PREFIX)
         if key not in tickets.OPENED:
-            raise BlixardError(Code.UNAUTHENTICATED, f"a ticket opens {', '.join(tickets.OPENED)}")
+            raise BlixardError(
+                Code.UNAUTHENTICATED,
+                f"a console ticket is valid only for {', '.join(tickets.OPENED)}",
+            )
         method = BY_KEY[key]
         name = getattr(_in_address(request, method), "name", "")
         principal = self._dispatcher.redeem(ticket, key, name)

@@ -43,4 +43,4 @@ def _text(data: bytes) -> str:
     try:
         return saved_text.decode(data)
     except saved_text.NotText as error:
-        raise BlixardError(Code.INVALID_ARGUMENT, f"the body, {error}") from None
+        raise BlixardError(Code.INVALID_ARGUMENT, f"the request body, {error}") from None

@@ -24,16 +24,18 @@ from blixard.transport.status import TOO_LONG, TOO_OFTEN
 PATH = "/openapi.json"
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
-_DESCRIPTION = """\
-Every method of `blixard.v1` is a POST of one JSON object. This document describes the TLS
-listener, which wants a token. The Unix sockets of a node serve the same paths to whoever may open
-them, without a token.
-"""
+_DESCRIPTION = (
+    "Every method of `blixard.v1` is a POST of one JSON object. This document describes the "
+    "TLS\nlistener, which requires a token. A node's Unix sockets serve the same paths without a "
+    "token to\nany user who can open them.\n"
+)
 _REQUEST_ID: Json = {
     "name": "Blixard-Request-Id",
     "in": "header",
-    "description": "Executed once per id: repeating the call returns the first result. UUID of "
-    "version 7 in lower case; its time of issue must be within the result window.",
+    "description": (
+        "Makes the call idempotent: repeating it with the same ID returns the first result. A "
+        "lower-case version 7 UUID whose timestamp is within the result window."
+    ),
     "schema": {
         "type": "string",
         "pattern": "^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$",
@@ -42,13 +44,13 @@ _REQUEST_ID: Json = {
 _TIMEOUT: Json = {
     "name": "Blixard-Timeout",
     "in": "header",
-    "description": "Seconds after which the caller no longer waits (decimal).",
+    "description": "Timeout of the call in seconds (decimal).",
     "schema": {"type": "number", "minimum": 0},
 }
 _CALLER: Json = {
     "name": "Blixard-Caller",
     "in": "header",
-    "description": "What the caller calls itself in the audit log: printable ASCII.",
+    "description": "The caller's name for the audit log, in printable ASCII.",
     "schema": {"type": "string", "maxLength": CALLER_MAX},
 }
 _BINARY: Json = {"type": "string", "format": "binary"}
@@ -91,7 +93,7 @@ def document() -> Json:
                 "token": {
                     "type": "http",
                     "scheme": "bearer",
-                    "description": "An API token (`blx_...`), made by `blixard token create`.",
+                    "description": "An API token (`blx_...`), created with `blixard token create`.",
                 }
             },
         },
@@ -172,8 +174,10 @@ def _success(method: Method) -> Json:
     # The schema describes the complete body. A schema per line needs OpenAPI 3.2.
     line = {"anyOf": [reference(name), reference("ErrorReply")]}
     return {
-        "description": f"A stream of JSON objects, one {name} a line. A stream that fails after it "
-        f"has begun ends with an ErrorReply. `Accept: {BYTES}` changes its type alone.",
+        "description": (
+            f"A stream of JSON objects, one {name} per line. A stream that fails after it has "
+            f"started ends with an ErrorReply. `Accept: {BYTES}` changes only the content type."
+        ),
         "content": {
             NDJSON: {"schema": _BINARY, "x-blixard-line": line},
             BYTES: {"schema": _BINARY},
@@ -192,17 +196,23 @@ def _pages() -> Json:
     ticket = {
         **page(
             "ticket",
-            "Get a ticket with which a browser opens a console",
+            "Get a ticket for opening a console from a browser",
             _json(reference("TicketReply")),
             *(400, 412, TOO_LONG, TOO_OFTEN),
         ),
         "requestBody": {"required": True, "content": _json(reference("TicketRequest"))},
     }
     return {
-        "/health": {"get": page("health", "Whether the daemon is alive", status)},
-        "/ready": {"get": page("ready", "Whether it serves; else why not", status)},
-        "/metrics": {"get": page("metrics", "Metrics for Prometheus", text)},
-        PATH: {"get": page("openapi", "This document", _json({"type": "object"}), TOO_OFTEN)},
+        "/health": {"get": page("health", "Check whether the daemon is alive", status)},
+        "/ready": {
+            "get": page("ready", "Check whether the daemon is ready to serve requests", status)
+        },
+        "/metrics": {"get": page("metrics", "Get Prometheus metrics", text)},
+        PATH: {
+            "get": page(
+                "openapi", "Get this OpenAPI document", _json({"type": "object"}), TOO_OFTEN
+            )
+        },
         tickets.PATH: {"post": ticket},
     }
 
@@ -220,7 +230,13 @@ def _page_schemas() -> Json:
         "PageStatus": whole(status={**text, "enum": ["alive", "ready"]}),
         "TicketRequest": {**ticket_request, "additionalProperties": False},
         "TicketReply": whole(
-            ticket={**text, "description": f"The subprotocol after `{tickets.SUBPROTOCOL}`."},
-            seconds={"type": "integer", "description": "For how long it is good."},
+            ticket={
+                **text,
+                "description": (
+                    "The ticket, to be sent as the WebSocket subprotocol after "
+                    f"`{tickets.SUBPROTOCOL}`."
+                ),
+            },
+            seconds={"type": "integer", "description": "How long the ticket is valid, in seconds."},
         ),
     }

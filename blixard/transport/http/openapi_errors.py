@@ -10,35 +10,42 @@ from blixard.transport.status import HTTP_STATUS, TOO_LONG, TOO_OFTEN
 WRONG_VERB = 405
 
 _MEANING = {
-    Code.INVALID_ARGUMENT: "change the request; `field` names what is wrong",
-    Code.UNAUTHENTICATED: "bring a valid token",
-    Code.PERMISSION_DENIED: "the token's role may not do that",
-    Code.NOT_FOUND: "name something that exists",
+    Code.INVALID_ARGUMENT: "correct the request; `field` names the invalid field",
+    Code.UNAUTHENTICATED: "send a valid token",
+    Code.PERMISSION_DENIED: "the token's role does not permit this call",
+    Code.NOT_FOUND: "the resource does not exist",
     Code.ALREADY_EXISTS: "choose another name",
-    Code.FAILED_PRECONDITION: "change the system's state first",
-    Code.CONFLICT: "read again and retry",
-    Code.RESOURCE_EXHAUSTED: "free something, or ask for less",
-    Code.UNAVAILABLE: "retry later; `Retry-After` says when",
-    Code.DEADLINE_EXCEEDED: "outcome unknown, or not reached in time",
-    Code.UNSUPPORTED: "this version cannot do that",
-    Code.INTERNAL: "a defect: report it",
+    Code.FAILED_PRECONDITION: "the current state does not allow this call; change the state first",
+    Code.CONFLICT: "the resource changed concurrently; read it again and retry",
+    Code.RESOURCE_EXHAUSTED: "free resources, or request fewer",
+    Code.UNAVAILABLE: "retry after the time in `Retry-After`",
+    Code.DEADLINE_EXCEEDED: "the call timed out; its outcome may be unknown",
+    Code.UNSUPPORTED: "not supported by this version",
+    Code.INTERNAL: "an internal error; report it as a bug",
 }
 _BESIDES = {
-    WRONG_VERB: "`invalid_argument`: use the verb that `Allow` names",
+    WRONG_VERB: "`invalid_argument`: use the HTTP method named in `Allow`",
     TOO_LONG: "`resource_exhausted`: the request is too long",
-    TOO_OFTEN: "`resource_exhausted`: too many calls; `Retry-After` says when to come back",
+    TOO_OFTEN: "`resource_exhausted`: rate limit exceeded; retry after the time in `Retry-After`",
 }
 STATUSES = sorted({*HTTP_STATUS.values(), *_BESIDES})
 
 _RETRY_AFTER = {
     "Retry-After": {
-        "description": "Whole seconds; `retry_after` in the body is exact.",
+        "description": (
+            "Seconds to wait, as an integer; `retry_after` in the body has the exact value."
+        ),
         "schema": {"type": "integer"},
     }
 }
 _HEADERS: dict[int, Json] = {
     401: {"WWW-Authenticate": {"description": "`Bearer`.", "schema": {"type": "string"}}},
-    WRONG_VERB: {"Allow": {"description": "The path's verb.", "schema": {"type": "string"}}},
+    WRONG_VERB: {
+        "Allow": {
+            "description": "The HTTP method that the path accepts.",
+            "schema": {"type": "string"},
+        }
+    },
     412: _RETRY_AFTER,
     TOO_OFTEN: _RETRY_AFTER,
     503: _RETRY_AFTER,
@@ -49,15 +56,18 @@ SCHEMAS: Json = {
         "required": ["code", "message", "field", "retry_after"],
         "properties": {
             "code": reference("Code"),
-            "message": {"type": "string", "description": "One sentence for a person."},
+            "message": {
+                "type": "string",
+                "description": "A human-readable description of the error.",
+            },
             "field": {
                 "type": "string",
-                "description": "Dotted path of the request field concerned, or empty.",
+                "description": "Dotted path of the request field that caused the error, or empty.",
             },
             "retry_after": {
                 "type": ["number", "null"],
                 "format": "double",
-                "description": "Seconds after which a retry makes sense.",
+                "description": "Seconds to wait before a retry.",
             },
             "reason": {
                 "type": "string",
@@ -76,7 +86,7 @@ SCHEMAS: Json = {
     },
     "Code": {
         "type": "string",
-        "description": "What went wrong, named by what the caller can do next.",
+        "description": "The kind of error, classified by what the caller can do next.",
         "enum": [code.value for code in Code],
     },
 }

@@ -38,7 +38,7 @@ def warning(data: bytes) -> str:
         return ""
     if path is None:
         return ""
-    return f"the body gives {json.dumps(path[:_PATH_MAX])} twice: the last value counts"
+    return f"the body contains the key {json.dumps(path[:_PATH_MAX])} twice: the last value is used"
 
 
 def _repeated(item: object, path: str) -> Iterator[str]:

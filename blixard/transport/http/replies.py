@@ -23,7 +23,7 @@ class WrongVerbError(BlixardError):
     """A request used the wrong HTTP method. RFC 9110 requires status 405 and an Allow header."""
 
     def __init__(self, path: str, allow: str) -> None:
-        super().__init__(Code.INVALID_ARGUMENT, f"{path} is called with {allow}")
+        super().__init__(Code.INVALID_ARGUMENT, f"{path} requires the HTTP method {allow}")
         self.allow = allow
 
 
@@ -31,7 +31,7 @@ class UpgradeRequiredError(BlixardError):
     """A bidirectional call did not request a WebSocket. The status is 426 (RFC 9110)."""
 
     def __init__(self, path: str) -> None:
-        super().__init__(Code.INVALID_ARGUMENT, f"{path} is called through a WebSocket (RFC 6455)")
+        super().__init__(Code.INVALID_ARGUMENT, f"{path} requires a WebSocket (RFC 6455)")
 
 
 def plain(body: bytes, content_type: str = JSON, status: int = 200) -> web.Response:

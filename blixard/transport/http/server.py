@@ -134,7 +134,9 @@ class _Connection(web.RequestHandler):
     ) -> web.StreamResponse:
         """Return the response to a malformed request or an internal error, and disconnect."""
         if request.writer.output_size > 0:
-            raise ConnectionResetError("a reply is already under way: it can only be cut")
+            raise ConnectionResetError(
+                "the response has already started, so the connection is reset"
+            )
         reply = failure(_error_of(status, exc, self.max_line_size, self.max_field_size))
         reply.force_close()
         return reply
@@ -146,12 +148,12 @@ def _error_of(
     if status >= 500:
         _log.error("request failed", exc_info=exc)
         return BlixardError(
-            Code.INTERNAL, "the request failed inside the daemon: its log says more"
+            Code.INTERNAL, "the request failed with an internal error: see the daemon's log"
         )
     if isinstance(exc, LineTooLong):
         return TooLongError(
-            f"the request's head is too long: at most {max_line} bytes for the request line "
-            f"and {max_field} for a header"
+            f"the request line or a header is too long: at most {max_line} bytes for the request "
+            f"line and {max_field} for a header"
         )
     # The parser's message quotes the input, which may contain a token.
     kind = type(exc).__name__ if exc else "bad request"

@@ -37,9 +37,12 @@ def issue(dispatcher: Dispatcher, principal: Principal, data: bytes) -> bytes:
         request = msgspec.json.decode(data, type=TicketRequest)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         right = f'{{"method": "{OPENED[0]}", "name": "web1"}}'
-        raise BlixardError(Code.INVALID_ARGUMENT, f"the body must be like {right}") from error
+        raise BlixardError(Code.INVALID_ARGUMENT, f"the body must have the form {right}") from error
     if request.method not in OPENED:
-        raise invalid("method", f"{shown(request.method)} takes no ticket: {', '.join(OPENED)} do")
+        raise invalid(
+            "method",
+            f"{shown(request.method)} does not accept tickets: only {', '.join(OPENED)} do",
+        )
     VM_NAME.check(request.name, "name")
     ticket = dispatcher.ticket(principal, request.method, request.name)
     return msgspec.json.encode({"ticket": ticket, "seconds": console_tickets.SECONDS})
@@ -55,6 +58,6 @@ def offered(request: web.BaseRequest) -> str:
     if ticket and SUBPROTOCOL not in names:
         raise BlixardError(
             Code.UNAUTHENTICATED,
-            f'a ticket is the second of two subprotocols: ["{SUBPROTOCOL}", TICKET]',
+            f'a ticket must be the second of two subprotocols: ["{SUBPROTOCOL}", TICKET]',
         )
     return ticket

@@ -88,9 +88,11 @@ class Conversation:
             if message.type is WSMsgType.ERROR:
                 raise self._refused(message.data)
             if message.type in {WSMsgType.CLOSE, WSMsgType.CLOSING, WSMsgType.CLOSED}:
-                raise BlixardError(Code.UNAVAILABLE, "the caller has left")
+                raise BlixardError(Code.UNAVAILABLE, "the caller has disconnected")
             if message.type is not WSMsgType.TEXT:
-                raise BlixardError(Code.INVALID_ARGUMENT, "items are text messages of JSON")
+                raise BlixardError(
+                    Code.INVALID_ARGUMENT, "items must be text messages that contain JSON"
+                )
             if not message.data:
                 self._all_sent.set()
                 return

@@ -183,7 +183,7 @@ class _Call:
         self._flow.end()
 
     async def _abort(self) -> None:
-        self._flow.fail(BlixardError(Code.INTERNAL, "what was to be sent failed"))
+        self._flow.fail(BlixardError(Code.INTERNAL, "failed to read the call's input"))
 
     def _lost(self, code: int) -> None:
         self._flow.fail(unavailable(self._connections.target, "the connection was lost"))
@@ -202,4 +202,4 @@ def _encoded(request: Value) -> bytes:
     try:
         return convert.encode(request)
     except (TypeError, ValueError) as error:
-        raise BlixardError(Code.INVALID_ARGUMENT, f"the request cannot be sent: {error}") from error
+        raise BlixardError(Code.INVALID_ARGUMENT, f"cannot encode the request: {error}") from error

@@ -107,16 +107,18 @@ class CallServer:
                 origin = identify(head)
                 method = find_method(head.method)
                 if ALPNS[method.service] != alpn:
-                    raise invalid("method", f"{method.key} is called over {ALPNS[method.service]}")
+                    raise invalid(
+                        "method", f"{method.key} requires the ALPN protocol {ALPNS[method.service]}"
+                    )
                 request = convert.decode(method.request, await self._owed(flow, Frame.MESSAGE))
                 await self._answer(flow, self._call(flow, method, head, origin, request))
         except BlixardError as error:
             flow.end(framing.failure(error))
         except ConnectionError:
-            _log.info("cut off a caller that has stopped reading", wire=WIRE)
+            _log.info("disconnected a caller that stopped reading", wire=WIRE)
         except Exception:
-            _log.exception("serving a call over QUIC failed on a defect")
-            message = "the call failed inside the daemon: its log says more"
+            _log.exception("unexpected error while serving a QUIC call")
+            message = "the call failed with an internal error: see the daemon's log"
             flow.end(framing.failure(BlixardError(Code.INTERNAL, message)))
         finally:
             flow.ignore()
@@ -159,7 +161,7 @@ class CallServer:
         """Return the content of the next frame, which must be of the given kind."""
         frame = flow.take() or await self._in_time(flow.next())
         if frame is None or frame[0] != kind:
-            raise invalid("frame", f"a {kind.name.lower()} has to come")
+            raise invalid("frame", f"expected a {kind.name.lower()} frame")
         return frame[1]
 
     async def _part(self, flow: Flow) -> bytes | None:
@@ -173,7 +175,7 @@ class CallServer:
         except TimeoutError as error:
             raise BlixardError(
                 Code.DEADLINE_EXCEEDED,
-                f"the call stalled: nothing came within {self._limits.read_seconds:g} s",
+                f"the call stalled: no data received within {self._limits.read_seconds:g} s",
             ) from error
 
 
@@ -197,9 +199,9 @@ async def _item(flow: Flow, method: Method) -> Value | None:
     if frame is None:
         return None
     if frame[0] != Frame.MESSAGE:
-        raise invalid("frame", "messages alone follow the request")
+        raise invalid("frame", "only message frames may follow the request")
     return convert.decode(method.request, frame[1])
 
 
 def _failed(error: BaseException) -> None:
-    _log.error("serving a call over QUIC failed on a defect", exc_info=error)
+    _log.error("unexpected error while serving a QUIC call", exc_info=error)

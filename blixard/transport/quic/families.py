@@ -38,6 +38,7 @@ def offered(listed: Collection[str]) -> tuple[str, ...]:
         if name not in known:
             raise invalid(
                 "transport.iroh.alpn_protocols",
-                f"{name!r} is the protocol of no service: there are {', '.join(known)}",
+                f"{name!r} is not the ALPN protocol of a service: expected one of "
+                f"{', '.join(known)}",
             )
     return tuple(name for name in known if name in listed or name not in _ON_REQUEST)

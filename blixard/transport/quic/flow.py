@@ -116,7 +116,9 @@ class Flow:
         while (frame := self.take()) is None:
             if self._ended:
                 if self._frames.held:
-                    raise BlixardError(Code.INVALID_ARGUMENT, "the stream ends within a frame")
+                    raise BlixardError(
+                        Code.INVALID_ARGUMENT, "the stream ended in the middle of a frame"
+                    )
                 return None
             await self._more()
         return frame

@@ -97,7 +97,7 @@ def message(content: bytes) -> bytes:
     :raises BlixardError: INVALID_ARGUMENT from 4 GiB on.
     """
     if len(content) > _ANY_LENGTH:
-        raise BlixardError(Code.INVALID_ARGUMENT, f"a message has at most {_ANY_LENGTH} bytes")
+        raise BlixardError(Code.INVALID_ARGUMENT, f"a message must not exceed {_ANY_LENGTH} bytes")
     return _pack(Frame.MESSAGE, len(content)) + content
 
 
@@ -116,7 +116,7 @@ def head_of(content: bytes) -> Head:
     try:
         return _decode_head(content)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise invalid("head", f"the head of the call cannot be read: {error}") from error
+        raise invalid("head", f"cannot decode the head frame of the call: {error}") from error
 
 
 def error_of(content: bytes) -> BlixardError:
@@ -127,7 +127,7 @@ def error_of(content: bytes) -> BlixardError:
     try:
         decoded = _decode_error(content)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-        raise BlixardError(Code.INTERNAL, f"the error cannot be read: {error}") from error
+        raise BlixardError(Code.INTERNAL, f"cannot decode the error frame: {error}") from error
     return BlixardError(
         _CODES.get(decoded.code, Code.INTERNAL),
         decoded.message,
@@ -187,7 +187,8 @@ class Frames:
             if data[at] != VERSION:
                 raise BlixardError(
                     Code.UNSUPPORTED,
-                    f"calls of version {data[at]} are not known here: this is version {VERSION}",
+                    f"unsupported call framing version {data[at]}: this node supports version "
+                    f"{VERSION}",
                 )
             self._versioned = False
             self._at = at = at + 1
@@ -213,8 +214,8 @@ class Frames:
     def _check(self, kind: int, length: int) -> None:
         limit = self._limit if kind == Frame.MESSAGE else _LONGEST.get(kind)
         if limit is None:
-            raise invalid("frame", f"there is no frame of kind {kind}")
+            raise invalid("frame", f"unknown frame kind {kind}")
         if length > limit:
             raise BlixardError(
-                Code.RESOURCE_EXHAUSTED, f"{length} bytes are too many: at most {limit}"
+                Code.RESOURCE_EXHAUSTED, f"a frame of {length} bytes is too long: at most {limit}"
             )

@@ -85,7 +85,7 @@ class QuicLine:
             raise self._flow.why
         if self._flow.ended:
             self._content(self._flow.take())
-            raise unavailable(self.target, "the line has ended")
+            raise unavailable(self.target, "the peer stream has ended")
 
     async def finish(self) -> None:
         """As Line.finish."""
@@ -100,7 +100,7 @@ class QuicLine:
 
     def _content(self, frame: tuple[int, bytes] | None) -> bytes:
         if frame is None:
-            raise unavailable(self.target, "the line has ended")
+            raise unavailable(self.target, "the peer stream has ended")
         if frame[0] == Frame.ERROR:
             raise framing.error_of(frame[1])
         return frame[1]
@@ -164,11 +164,11 @@ class LineServer:
         try:
             first = await flow.next()
             if first is None or first[0] != Frame.HEAD:
-                raise invalid("frame", "a head has to come")
+                raise invalid("frame", "expected a head frame")
             head = framing.head_of(first[1])
             identify(replace(head, authorization=""))  # a token cannot replace a node's identity
             if head.method not in PURPOSES:
-                raise BlixardError(Code.UNSUPPORTED, f"members have no line for {head.method!r}")
+                raise BlixardError(Code.UNSUPPORTED, f"unknown peer stream purpose {head.method!r}")
             await flow.next()  # the empty request
 
             async def write(item: bytes) -> None:
@@ -179,8 +179,8 @@ class LineServer:
         except BlixardError as error:
             flow.end(framing.failure(error))
         except Exception:
-            _log.exception("serving a member's line failed on a defect")
-            message = "the line failed inside the daemon: its log says more"
+            _log.exception("unexpected error while serving a peer stream")
+            message = "the peer stream failed with an internal error: see the daemon's log"
             flow.end(framing.failure(BlixardError(Code.INTERNAL, message)))
         flow.ignore()
 
@@ -191,4 +191,4 @@ async def _frames(flow: Flow) -> AsyncIterator[bytes]:
 
 
 def _failed(error: BaseException) -> None:
-    _log.error("serving a member's line failed on a defect", exc_info=error)
+    _log.error("unexpected error while serving a peer stream", exc_info=error)

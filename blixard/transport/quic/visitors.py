@@ -41,7 +41,7 @@ class Visitors:
     def forget(self, member: int) -> None:
         """Close a removed node's connections, which ends its calls."""
         for connection in tuple(self._members.pop(member, ())):
-            connection.close(reason="this node is no member of the cluster any more")
+            connection.close(reason="this node is no longer a member of the cluster")
 
     def _caller(self, certificate: bytes, head: Head) -> Principal:
         if head.authorization:

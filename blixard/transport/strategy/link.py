@@ -134,7 +134,7 @@ class Link:
         await asyncio.wait({probe}, timeout=within if hurry else seconds)
         if not probe.done() and not hurry and self.circuit.state is CircuitState.CLOSED:
             # The probe may still succeed. Until then, other calls do not wait for it.
-            self._become(probing(self.circuit, self._now()), "it does not answer")
+            self._become(probing(self.circuit, self._now()), "the node is not responding")
         return self.circuit.state is CircuitState.CLOSED
 
     async def close(self) -> None:
@@ -181,9 +181,9 @@ class Link:
         self.circuit = circuit
         self.error = "" if works else error or self.error
         if worked and not works:
-            _log.warning("a transport to a node fails", **self._names(), error=self.error)
+            _log.warning("transport to a node failed", **self._names(), error=self.error)
         elif works and not worked:
-            _log.info("a transport to a node works again", **self._names())
+            _log.info("transport to a node recovered", **self._names())
         if not works or circuit.answered is not None:
             self._say(connected=works)
 
@@ -197,4 +197,4 @@ class Link:
 
 
 def _defect(error: BaseException) -> None:
-    _log.error("a probe of another node failed on a defect", exc_info=error)
+    _log.error("unexpected error while probing a node", exc_info=error)

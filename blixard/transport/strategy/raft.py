@@ -133,7 +133,7 @@ class _Tracked:
     async def finish(self) -> None:
         if self._link.circuit.state is not _CLOSED:
             # No confirmation would arrive. Give up and let Raft resend the messages.
-            raise unavailable(self.target, "the transport fails")
+            raise unavailable(self.target, "the transport has failed")
         with self._told():
             await self._line.finish()
 

@@ -40,7 +40,7 @@ async def unless_silent(link: Link, call: Awaitable[T]) -> T:
     except TimeoutError as error:
         if not limit.expired():
             raise
-        raise unavailable(link.node, f"it fell silent over {link.kind}") from error
+        raise unavailable(link.node, f"the node stopped responding over {link.kind}") from error
     finally:
         timer.cancel()
         for task in watching:
@@ -48,4 +48,4 @@ async def unless_silent(link: Link, call: Awaitable[T]) -> T:
 
 
 def _defect(error: BaseException) -> None:
-    _log.error("a call to another node is not watched any more", exc_info=error)
+    _log.error("unexpected error while monitoring a call to another node", exc_info=error)

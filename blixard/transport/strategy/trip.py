@@ -33,7 +33,8 @@ class Trip:
         self._left = list(links.sound_first(self._preferred, method.service))
         if not self._left:
             raise BlixardError(
-                Code.UNAVAILABLE, f"{links.node} is not reached by any transport that is on here"
+                Code.UNAVAILABLE,
+                f"none of the transports enabled on this node can reach {links.node}",
             )
 
     def seconds(self) -> float | None:

@@ -56,8 +56,8 @@ def create_founder(
     if identity.node_id not in conf_state.voters:
         raise invalid(
             "conf_state",
-            f"its voters {list(conf_state.voters)} must have node {identity.node_id} among them: "
-            "who is no founder joins",
+            f"the voters {list(conf_state.voters)} must include node {identity.node_id}: a node "
+            "that is not an initial voter must join instead",
         )
     first = SnapshotMeta(FOUNDED_INDEX, FOUNDED_TERM, conf_state)
     hard_state = HardState(FOUNDED_TERM, NOBODY, FOUNDED_INDEX)
@@ -150,5 +150,6 @@ def _only_begun(directory: Path) -> bool:
 def _occupied(directory: Path, what: str) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"{directory} holds {what}: it will not be overwritten. Open it, or move it away",
+        f"{directory} contains {what}, which will not be overwritten: open the directory, or move "
+        "it away",
     )

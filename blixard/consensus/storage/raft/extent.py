@@ -45,10 +45,10 @@ def read_extent(extent: Extent) -> list[Entry]:
     for index, offset in enumerate(extent.offsets, start=extent.first):
         entry = decode_payload(segment.record_at(data, start, offset).payload)
         if not isinstance(entry, Entry) or entry.index != index:
-            raise corrupt(segment.path, offset, f"entry {index} is not where it was written")
+            raise corrupt(segment.path, offset, f"entry {index} is not at its recorded offset")
         found.append(entry)
     return found
 
 
 def _unreadable(segment: Segment, error: OSError) -> StorageError:
-    return StorageError(f"{segment.path}: entries could not be read: {error}")
+    return StorageError(f"{segment.path}: failed to read entries: {error}")

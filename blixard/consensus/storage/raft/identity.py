@@ -50,12 +50,12 @@ def read_identity(directory: Path) -> tuple[Identity, int] | None:
     if found is None:
         return None
     if isinstance(found, _File) and found.version != VERSION:
-        found = f"format version {found.version} is not known (this program writes {VERSION})"
+        found = f"unknown format version {found.version} (this program writes {VERSION})"
     if isinstance(found, str):
         raise BlixardError(
             Code.INTERNAL,
-            f"the identity of this member is damaged: {directory / IDENTITY}, offset 0: {found}. "
-            f"{REMEDY}",
+            f"the identity file of this member is damaged: {directory / IDENTITY}, offset 0: "
+            f"{found}. {REMEDY}",
         )
     return found.identity, int(found.log_id, 16)
 
@@ -67,7 +67,7 @@ def change_role(directory: Path, *, agent: bool) -> None:
     if the disk is full.
     """
     found = read_identity(directory)
-    assert found is not None, "only a node has a role"
+    assert found is not None, "changing the role requires an identity file"
     identity, log_id = found
     with translated(directory):
         write_identity(directory, msgspec.structs.replace(identity, agent=agent), log_id)
@@ -80,7 +80,7 @@ def check_identity(directory: Path, found: Identity, expected: Identity) -> None
         if actual != wanted:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{directory} belongs to {field} {actual}, but this node is of {field} {wanted}: "
-                "give the node its own data directory, or move this one away and join anew",
+                f"{directory} belongs to {field} {actual}, but this node has {field} {wanted}: "
+                "give the node its own data directory, or move this directory away and join again",
                 field=field,
             )

@@ -94,7 +94,12 @@ class RaftLog:
             if isinstance(payload, str):
                 raise corrupt(segment.path, offset, payload)
             if isinstance(payload, Checkpoint) != (record.index == segment.first_index):
-                raise corrupt(segment.path, offset, "a checkpoint opens a segment, and only that")
+                raise corrupt(
+                    segment.path,
+                    offset,
+                    "a checkpoint must be the first record of each segment, and must appear "
+                    "nowhere else",
+                )
             if wrong := view.follow(payload, segment, offset):
                 raise corrupt(segment.path, offset, wrong)
 
@@ -128,7 +133,8 @@ class RaftLog:
                 raise BlixardError(
                     Code.INTERNAL,
                     f"the log is damaged: {directory}: entry {newest.index} has term "
-                    f"{entries.base_term}, in the snapshot {newest.term}. {REMEDY}",
+                    f"{entries.base_term} in the log, but term {newest.term} in the snapshot. "
+                    f"{REMEDY}",
                 )
             entries.base_term = newest.term
         elif newest.index > entries.last or entries.term(newest.index) != newest.term:
@@ -156,7 +162,7 @@ class RaftLog:
             raise BlixardError(
                 Code.INTERNAL,
                 f"the log is damaged: {directory}: entries up to {state.commit} are committed, "
-                f"but it ends with {last}. {REMEDY}",
+                f"but the log ends at {last}. {REMEDY}",
             )
         term = max(state.term, last_term, newest.term)
         # A torn write may have left entries without their hard state. Clearing the vote in that
@@ -210,7 +216,7 @@ class RaftLog:
             entries = [entry for entry in entries if entry.index > base]
         state = hard_state or view.hard_state
         if wrong := objection(view, reset, entries, state):
-            raise ValueError(f"this must not be written to the log: {wrong}")
+            raise ValueError(f"invalid write to the log: {wrong}")
         if state == view.hard_state:
             hard_state = None
         if hard_state is None and not entries and reset is None:

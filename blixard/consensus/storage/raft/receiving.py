@@ -61,7 +61,7 @@ class Receiver:
         Raises INVALID_ARGUMENT for a malformed offer and UNAVAILABLE if the disk is full.
         """
         if offer.ref.size <= DIGEST_BYTES or len(offer.ref.sha256) != DIGEST_BYTES:
-            raise invalid("ref", f"{offer.ref.size} bytes with that checksum are no snapshot")
+            raise invalid("ref", f"invalid snapshot size ({offer.ref.size} bytes) or checksum")
         self.offer = offer
         self._directory = directory
         self._part = directory / _PART
@@ -87,13 +87,13 @@ class Receiver:
         if offset != self._offset:
             raise BlixardError(
                 Code.CONFLICT,
-                f"the piece stands at {offset}, but the snapshot is here up to {self._offset}: "
-                "go on from there",
+                f"the piece starts at offset {offset}, but {self._offset} bytes of the snapshot "
+                "have been received: resume from that offset",
                 field="offset",
             )
         if offset + len(piece) > self.offer.ref.size:
             raise invalid(
-                "piece", f"it ends after the {self.offer.ref.size} bytes that were promised"
+                "piece", f"the piece extends beyond the offered size of {self.offer.ref.size} bytes"
             )
         if not piece:
             # An already complete snapshot accepts only an empty piece, and has no open file.
@@ -117,7 +117,8 @@ class Receiver:
         if self._offset < self.offer.ref.size:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{self._offset} of {self.offer.ref.size} bytes of the snapshot are here",
+                f"only {self._offset} of {self.offer.ref.size} bytes of the snapshot have been "
+                "received",
             )
         with translated(self._directory):
             found = self._verified()
@@ -126,8 +127,8 @@ class Receiver:
             self._whole.unlink(missing_ok=True)
             raise BlixardError(
                 Code.INTERNAL,
-                f"the snapshot at entry {self.offer.meta.index} did not arrive whole ({found}): "
-                "it is thrown away, and has to be sent again from the beginning",
+                f"the received snapshot at entry {self.offer.meta.index} failed verification "
+                f"({found}): it was discarded and must be sent again from the beginning",
             )
         return found
 
@@ -270,11 +271,11 @@ def _as_offered(path: Path, offer: Offer) -> SnapshotFile | str:
     try:
         found = read_snapshot(path)
     except FileNotFoundError:
-        return "nothing of it is here, or not all"
+        return "it is missing or incomplete"
     if isinstance(found, str):
         return found
     if found.ref != offer.ref:
-        return "its length or checksum is not what was promised"
+        return "its length or checksum does not match the offer"
     if found.meta != offer.meta:
-        return "it is of another entry or configuration than was promised"
+        return "its entry or configuration does not match the offer"
     return found

@@ -110,9 +110,10 @@ def decode_payload(data: bytes) -> Payload | str:
                 return Checkpoint(log_id, HardState(term, vote, commit), index, last_term)
     except (struct.error, ValueError) as error:
         return (
-            f"a record of kind {tag} cannot be read ({error}): was it written by a newer version?"
+            f"cannot decode a record of kind {tag} ({error}): it may have been written by a newer "
+            "version"
         )
-    return f"a record of kind {tag} is not known: was it written by a newer version?"
+    return f"unknown record kind {tag}: the record may have been written by a newer version"
 
 
 def _decode_entry(data: bytes) -> Entry:

@@ -68,7 +68,7 @@ def put_in_place(fresh: Path, directory: Path, kept: Path) -> None:
     Can be repeated after a crash between the two renames. Raises FAILED_PRECONDITION if the
     directory is in use, and UNAVAILABLE or `StorageError` if a rename or sync fails.
     """
-    assert state_of(fresh) is DirectoryState.MEMBER, "it is whole"
+    assert state_of(fresh) is DirectoryState.MEMBER, "the new directory is complete"
     with translated(directory):
         if directory.exists():
             lock = DirectoryLock.acquire(directory)

@@ -37,4 +37,4 @@ def read_sealed(path: Path, kind: type[T]) -> T | str | None:
     try:
         return msgspec.json.decode(line, type=kind)
     except msgspec.MsgspecError as error:
-        return f"it cannot be read ({error}): was it written by a newer version?"
+        return f"it cannot be decoded ({error}): it may have been written by a newer version"

@@ -71,7 +71,7 @@ class SnapshotFile:
                 start += len(piece)
                 yield piece
         if start < end:
-            raise OSError(f"{self.path} has become shorter than {end} bytes")
+            raise OSError(f"{self.path} was truncated to less than {end} bytes")
 
 
 def encode_head(meta: SnapshotMeta) -> bytes:
@@ -122,7 +122,7 @@ def read_snapshot(path: Path) -> SnapshotFile | str:
             return head
         meta, data_offset = head
         if size < data_offset + DIGEST_BYTES:
-            return f"it is cut off after {size} bytes"
+            return f"it is truncated after {size} bytes"
         file.seek(0)
         digest = hashlib.sha256()
         left = size - DIGEST_BYTES
@@ -137,16 +137,16 @@ def read_snapshot(path: Path) -> SnapshotFile | str:
 def read_head(content: bytes) -> tuple[SnapshotMeta, int] | str:
     """Return the metadata and data offset from a file's start, or a description of the problem."""
     if len(content) < _HEAD.size:
-        return f"it is cut off after {len(content)} bytes"
+        return f"it is truncated after {len(content)} bytes"
     magic, version, _, length = _HEAD.unpack_from(content)
     if magic != MAGIC:
-        return "it does not begin like a snapshot"
+        return "it does not start with a snapshot header"
     if version != VERSION:
-        return f"format version {version} is not known (this program writes {VERSION})"
+        return f"unknown format version {version} (this program writes {VERSION})"
     if length > _META_BYTES_MAX:
-        return f"a meta of {length} bytes is too large"
+        return f"its metadata is too large ({length} bytes)"
     encoded = content[_HEAD.size : _HEAD.size + length]
     try:
         return _meta_decoder.decode(encoded), _HEAD.size + length
     except msgspec.MsgspecError as error:
-        return f"its meta cannot be read: {error}"
+        return f"its metadata cannot be decoded: {error}"

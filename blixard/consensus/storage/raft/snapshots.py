@@ -73,8 +73,8 @@ class Snapshots:
             sync_names(directory)
         raise BlixardError(
             Code.INTERNAL,
-            f"no snapshot in {directory} is whole ({'; '.join(reasons) or 'there is none'}). "
-            f"{REMEDY}",
+            f"there is no intact snapshot in {directory} "
+            f"({'; '.join(reasons) or 'no snapshot files'}). {REMEDY}",
         )
 
     def save(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> SnapshotFile:

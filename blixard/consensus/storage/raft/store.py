@@ -108,8 +108,8 @@ class RaftStore:
         if identity is None:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{directory} is not the directory of a cluster's member: make a cluster, or join "
-                "one",
+                f"{directory} is not the data directory of a cluster member: create a cluster, or "
+                "join one",
             )
         if expected is not None:
             check_identity(directory, identity[0], expected)
@@ -256,7 +256,10 @@ class RaftStore:
                 f"a snapshot at entry {meta.index} is past the last entry, {self.last_index()}"
             ) from None
         if term != meta.term:
-            raise ValueError(f"entry {meta.index} has term {term}, the snapshot {meta.term}")
+            raise ValueError(
+                f"entry {meta.index} has term {term} in the log, but term {meta.term} in the "
+                "snapshot"
+            )
 
     def receive(self, offer: Offer) -> Receiver:
         """Start or resume receiving the snapshot that a leader offers.

@@ -81,8 +81,8 @@ def upgrade_single_node(directory: Path, identity: Identity) -> None:
             else:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
-                    f"{directory} holds no log of the single-node engine: there is nothing to "
-                    "take over",
+                    f"{directory} contains no log of the single-node engine: there is nothing to "
+                    "upgrade",
                 )
             with translated(directory):
                 remove_old(directory)

@@ -45,8 +45,8 @@ class LogView:
             case Entry():
                 if payload.index > self.entries.last + 1:
                     return (
-                        f"entry {payload.index} stands where {self.entries.last + 1} or an earlier "
-                        "one belongs"
+                        f"found entry {payload.index} where entry {self.entries.last + 1} or an "
+                        "earlier entry was expected"
                     )
                 self.entries.extend((payload,), segment, offset)
                 self.tail.extend((payload,))
@@ -82,14 +82,17 @@ class LogView:
     def _checkpoint(self, point: Checkpoint) -> str:
         if point.log_id != self.log_id:
             return (
-                f"this log is {point.log_id:016x}, but the identity file names {self.log_id:016x}"
+                f"the log has ID {point.log_id:016x}, but the identity file has ID "
+                f"{self.log_id:016x}"
             )
         if not self._begun:
             self.begin(point)
             return ""
         replayed = self.checkpoint()
         if (point.last_index, point.last_term) != (replayed.last_index, replayed.last_term):
-            return f"it says {point}, but the records before it amount to {replayed}"
+            return (
+                f"the checkpoint is {point}, but replaying the preceding records gives {replayed}"
+            )
         # The checkpoint's hard state may be ahead if unsynced records before it were rolled back.
         if wrong := goes_back(self.hard_state, point.hard_state):
             return wrong
@@ -119,11 +122,11 @@ def goes_back(old: HardState, new: HardState) -> str:
     The term and commit index never decrease, and a node votes once per term (Raft paper, 5.2).
     """
     if new.term < old.term:
-        return f"term {new.term} comes after {old.term}"
+        return f"the term decreases from {old.term} to {new.term}"
     if new.term == old.term and old.vote and new.vote != old.vote:
-        return f"a vote for {new.vote} in term {new.term} comes after one for {old.vote}"
+        return f"the vote in term {new.term} changes from {old.vote} to {new.vote}"
     if new.commit < old.commit:
-        return f"commit index {new.commit} comes after {old.commit}"
+        return f"the commit index decreases from {old.commit} to {new.commit}"
     return ""
 
 
@@ -152,9 +155,11 @@ def _disordered(entries: Sequence[Entry]) -> str:
     """Describe a gap or a decreasing term within the entries, or return ''."""
     first = entries[0].index
     if [entry.index for entry in entries] != list(range(first, first + len(entries))):
-        return f"the entries from {first} on do not follow each other"
+        return f"the entries starting at {first} are not consecutive"
     terms = [entry.term for entry in entries]
-    return f"the terms of the entries from {first} on fall" if terms != sorted(terms) else ""
+    return (
+        f"the terms of the entries starting at {first} decrease" if terms != sorted(terms) else ""
+    )
 
 
 def _overwrites(view: LogView, entries: Sequence[Entry]) -> str:
@@ -163,9 +168,9 @@ def _overwrites(view: LogView, entries: Sequence[Entry]) -> str:
         if entry.index > view.hard_state.commit:
             break
         if entry.index > view.entries.base and entry.term != view.entries.term(entry.index):
-            return f"entry {entry.index} of term {entry.term} would replace a committed one"
+            return f"entry {entry.index} of term {entry.term} would replace a committed entry"
     if entries[-1].index < view.hard_state.commit:
-        return f"entries after {entries[-1].index} are committed and would be cut off"
+        return f"entries after {entries[-1].index} are committed and would be truncated"
     return ""
 
 

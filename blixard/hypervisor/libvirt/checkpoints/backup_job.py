@@ -91,7 +91,7 @@ def look(connect: Any, /, *, original: Original, owner: str) -> Source:
     """
     domain = _domain(connect, original.uuid, owner)
     if domain is None:
-        raise not_to_copy(original.uuid, "is not there")
+        raise not_to_copy(original.uuid, "does not exist")
     on = domain.isActive()
     if original.snapshot:
         try:
@@ -176,7 +176,9 @@ def _while_frozen(domain: Any, act: Callable[[], object], *, quiesce: bool = Tru
                 _thaw(domain)
             except libvirt.libvirtError as error:
                 thawed = False
-                _log.warning("domain %s is not thawed yet: %s", domain.name(), error)
+                _log.warning(
+                    "failed to thaw the file systems of domain %s: %s", domain.name(), error
+                )
     if freeze and not quiesced:
         problem = FREEZE_FAILED
     elif not thawed:
@@ -216,11 +218,13 @@ def progress(connect: Any, /, *, uuid: str, owner: str, boot: int) -> tuple[int,
         return None
     _running(connect, uuid, owner, boot)
     if is_backup and job["type"] == libvirt.VIR_DOMAIN_JOB_FAILED:
-        why = job.get("errmsg", "it does not say why")
+        why = job.get("errmsg", "no reason given")
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"QEMU could not copy the disks of domain {uuid}: {why}"
         )
-    raise BlixardError(Code.CONFLICT, f"somebody ended the copy of the disks of domain {uuid}")
+    raise BlixardError(
+        Code.CONFLICT, f"the job that copies the disks of domain {uuid} was aborted externally"
+    )
 
 
 def unsettled(connect: Any, /, *, owner: str, directory: Path) -> list[str]:
@@ -257,7 +261,7 @@ def settle(connect: Any, /, *, uuid: str, owner: str, end: bool, directory: Path
             _thaw(domain)
             frozen = False
     except libvirt.libvirtError as error:
-        _log.warning("domain %s is not thawed yet: %s", uuid, error)
+        _log.warning("failed to thaw the file systems of domain %s: %s", uuid, error)
     try:
         if end and noted is not None:
             _end_job(domain)
@@ -287,7 +291,9 @@ def _domain(connect: Any, uuid: str, owner: str) -> Any:
 def _running(connect: Any, uuid: str, owner: str, boot: int) -> Any:
     domain = _domain(connect, uuid, owner)
     if domain is None or domain.ID() != boot:
-        raise BlixardError(Code.CONFLICT, f"domain {uuid} went off while its disks were copied")
+        raise BlixardError(
+            Code.CONFLICT, f"domain {uuid} stopped while its disks were being copied"
+        )
     return domain
 
 
@@ -342,7 +348,12 @@ def _is_thawed(domain: Any) -> bool:
     try:
         return '"thawed"' in _ask(domain, "guest-fsfreeze-status", ANSWER_SECONDS)
     except libvirt.libvirtError as error:
-        _log.info("domain %s is copied without its guest agent: %s", domain.name(), error)
+        _log.info(
+            "copying domain %s without a file system freeze, because its guest agent is "
+            "unavailable: %s",
+            domain.name(),
+            error,
+        )
         return False
 
 
@@ -350,7 +361,12 @@ def _freeze(domain: Any) -> bool:
     try:
         _ask(domain, "guest-fsfreeze-freeze", FREEZE_SECONDS)
     except libvirt.libvirtError as error:
-        _log.warning("domain %s is copied as after a power cut: %s", domain.name(), error)
+        _log.warning(
+            "failed to freeze the file systems of domain %s, so the copy is only "
+            "crash-consistent: %s",
+            domain.name(),
+            error,
+        )
         return False
     return True
 
@@ -378,9 +394,15 @@ def _end_job(domain: Any) -> None:
     try:
         domain.abortJob()
     except libvirt.libvirtError as error:
-        _log.info("the copy of domain %s may just have ended: %s", domain.name(), error)
+        _log.info(
+            "failed to abort the backup job of domain %s, which may have just finished: %s",
+            domain.name(),
+            error,
+        )
     until = time.monotonic() + _END_SECONDS
     while _has_our_job(domain):
         if time.monotonic() > until:
-            raise BlixardError(Code.UNAVAILABLE, f"the copy of {domain.name()} does not end")
+            raise BlixardError(
+                Code.UNAVAILABLE, f"timed out waiting for the backup job of {domain.name()} to stop"
+            )
         time.sleep(_ASK_AGAIN_SECONDS)  # this dedicated connection receives no events

@@ -132,8 +132,8 @@ def ask_qemu(domain: Any, command: str, **arguments: object) -> Any:
     request = json.dumps({"execute": command, "arguments": named})
     answer = json.loads(libvirt_qemu.qemuMonitorCommand(domain, request, 0))
     if "error" in answer:
-        reason = answer["error"].get("desc", "it does not say why")
-        message = f"the QEMU of {domain.name()} refuses {command}: {reason}"
+        reason = answer["error"].get("desc", "no reason given")
+        message = f"the QEMU process of {domain.name()} rejected {command}: {reason}"
         raise BlixardError(Code.FAILED_PRECONDITION, message)
     return answer["return"]
 
@@ -145,7 +145,9 @@ def node_of(source: Element) -> str:
 
 def went_off(uuid: str) -> BlixardError:
     """Return the error for a domain that started or stopped after it was inspected."""
-    return BlixardError(Code.CONFLICT, f"domain {uuid} went on or off while its disks were read")
+    return BlixardError(
+        Code.CONFLICT, f"domain {uuid} started or stopped while its disks were being read"
+    )
 
 
 def _is_whole(bitmap: Mapping[str, object]) -> bool:

@@ -68,7 +68,7 @@ class Clones:
 
     async def _look(self, original: Original) -> Source:
         inspect = partial(backup_job.look, original=original, owner=self._owner)
-        return await self._guests.call(f"look at the disks of domain {original.uuid}", inspect)
+        return await self._guests.call(f"inspect the disks of domain {original.uuid}", inspect)
 
     async def _at_rest(
         self, domain: Domain, original: Original, found: Source, proceed: Proceed
@@ -79,7 +79,7 @@ class Clones:
         async def unchanged() -> None:
             now = await self._look(original)
             if now.snapshots != found.snapshots or not (original.snapshot or now.boot is None):
-                message = f"domain {original.uuid} changed while its disks were copied"
+                message = f"domain {original.uuid} changed while its disks were being copied"
                 raise BlixardError(Code.CONFLICT, message)
 
         async def extract(copy: Path, on: Overlay | None, told: Proceed) -> bool:
@@ -115,7 +115,7 @@ class Clones:
         needed = sum(sizes.values()) + sizes[found.root]
         await asyncio.to_thread(check_room, scratch.parent, needed, original.spare_bytes)
         if found.root not in found.written:
-            message = f"domain {original.uuid} does not run on its disk {found.root}"
+            message = f"domain {original.uuid} is running, but is not using its disk {found.root}"
             raise BlixardError(Code.FAILED_PRECONDITION, message)
         files = {found.written[found.root]: scratch}
         others: list[tuple[int, Step]] = []

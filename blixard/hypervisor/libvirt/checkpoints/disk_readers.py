@@ -23,10 +23,10 @@ _STAMPS = "read-only.json"
 class Naming(Enum):
     """Selects which blocks of a disk a read session reports as extents."""
 
-    CHANGED = "those in a bitmap"
-    OWN = "those that an overlay has of its own"
-    DATA = "those that are not zero"
-    NONE = "none: nobody could write"
+    CHANGED = "blocks that are dirty in a bitmap"
+    OWN = "blocks that are allocated in the overlay"
+    DATA = "blocks that are not zero"
+    NONE = "no blocks, because the disk was not writable"
 
 
 class NbdReader:

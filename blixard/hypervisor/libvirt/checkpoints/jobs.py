@@ -51,7 +51,7 @@ class Jobs:
         """End all read sessions, and leave any remaining cleanup to the next daemon."""
         self._closed = True
         await cancel_and_wait(self._settling)
-        await self.turns.end_all("the daemon ends")
+        await self.turns.end_all("the daemon is shutting down")
 
     async def prepare(self, uuid: str, turn: Turn) -> None:
         """Prepare for a job and register its cleanup on `turn`. Needs the domain's serial lock."""
@@ -96,10 +96,10 @@ class Jobs:
         while self._again:
             self._again = False
             try:
-                uuids = await self._connection.call("look for frozen guests", find)
+                uuids = await self._connection.call("list the frozen guests", find)
             except BlixardError as error:
                 if error.code is not Code.UNAVAILABLE:
-                    _log.warning("cannot look for frozen guests: %s", error)
+                    _log.warning("failed to list the frozen guests: %s", error)
                 continue  # this runs again after libvirtd reconnects
             in_turn = (
                 self._serial.run(uuid, self._try_to_settle(uuid), cut=True) for uuid in uuids
@@ -112,9 +112,9 @@ class Jobs:
         try:
             return await self.settle(uuid)
         except BlixardError as error:
-            _log.warning("what a copy left at domain %s is not undone yet: %s", uuid, error)
+            _log.warning("failed to clean up after a backup job of domain %s: %s", uuid, error)
             return False
 
 
 def _defect(error: BaseException) -> None:
-    _log.error("thawing guests failed on a defect", exc_info=error)
+    _log.error("unexpected error while thawing guests", exc_info=error)

@@ -103,7 +103,7 @@ class Nbd:
                 self._way.send(disconnect, socket.MSG_DONTWAIT)
         with suppress(OSError):
             self._way.shutdown(socket.SHUT_RDWR)
-        self._lose("it was closed")
+        self._lose("the connection was closed")
         # Close the socket only after both threads are done, since its descriptor may be reused.
         sent = self._sender.submit(lambda: None)
         self._receiver.submit(sent.result)
@@ -117,7 +117,7 @@ class Nbd:
             return b""
         data = await self._ask(_READ, offset, length, flags=_IN_ONE_CHUNK)
         if len(data) != length:
-            raise self._gone(f"{len(data)} bytes came in place of {length}")
+            raise self._gone(f"received {len(data)} bytes instead of {length}")
         return data
 
     async def write(self, offset: int, data: bytes | memoryview) -> None:
@@ -146,14 +146,14 @@ class Nbd:
                     runs.append(Run(offset, min(count, end - offset), flags))
                     offset += count
             if offset == before:
-                raise self._gone("it told nothing of its blocks")
+                raise self._gone("the server returned no block status")
         return runs
 
     async def _ask(
         self, kind: int, offset: int, length: int, *, flags: int = 0, data: bytes | memoryview = b""
     ) -> bytes:
         if self.lost.is_set():
-            raise self._gone("it was closed")
+            raise self._gone("the connection was closed")
         handle = next(self._handles)
         answer: asyncio.Future[bytes] = self._loop.create_future()
         self._waiting[handle] = answer
@@ -195,7 +195,7 @@ class Nbd:
         if not isinstance(outcome, OSError):
             answer.set_result(outcome)
         elif outcome.errno == errno.ESHUTDOWN:
-            answer.set_exception(self._gone("it ends"))
+            answer.set_exception(self._gone("the server is shutting down"))
         else:
             code = Code.RESOURCE_EXHAUSTED if outcome.errno == errno.ENOSPC else None
             message = f"{self._what}: {outcome.strerror}"
@@ -209,7 +209,9 @@ class Nbd:
                 answer.set_exception(self._gone(why))
 
     def _gone(self, why: str) -> BlixardError:
-        return BlixardError(Code.CONFLICT, f"QEMU does not serve {self._what} any more: {why}")
+        return BlixardError(
+            Code.CONFLICT, f"lost the NBD connection to QEMU for {self._what}: {why}"
+        )
 
 
 def dial(path: Path) -> socket.socket:
@@ -232,18 +234,18 @@ def dial(path: Path) -> socket.socket:
 def _shake_hands(way: socket.socket, export: str, context: str) -> int:
     """Negotiate the export and context, and return the export's size."""
     if _GREETING.unpack(_exactly(way, _GREETING.size))[:2] != (b"NBDMAGIC", b"IHAVEOPT"):
-        raise EOFError("it does not speak NBD")
+        raise EOFError("the server does not use the NBD protocol")
     way.sendall(struct.pack(">I", _FIXED_NEWSTYLE))
     _option(way, _STRUCTURED_REPLY, b"")
     if context:
         request = _counted(export) + struct.pack(">I", 1) + _counted(context)
         if not any(kind == _META_CONTEXT for kind, _ in _option(way, _SET_META_CONTEXT, request)):
-            raise EOFError(f"it does not tell {context}")
+            raise EOFError(f"the server does not support the metadata context {context}")
     for kind, payload in _option(way, _GO, _counted(export) + b"\0\0"):
         if kind == _INFO and payload[:2] == b"\0\0":
             way.settimeout(None)
             return int.from_bytes(payload[2:10], "big")
-    raise EOFError("it does not tell its size")
+    raise EOFError("the server did not report the export size")
 
 
 def _option(way: socket.socket, option: int, data: bytes) -> list[tuple[int, bytes]]:
@@ -253,7 +255,9 @@ def _option(way: socket.socket, option: int, data: bytes) -> list[tuple[int, byt
         _, _, kind, length = _OPTION_REPLY.unpack(_exactly(way, _OPTION_REPLY.size))
         payload = _exactly(way, length)
         if kind & _REFUSED:
-            raise EOFError(payload.decode(errors="replace") or f"it refuses option {option}")
+            raise EOFError(
+                payload.decode(errors="replace") or f"the server rejected option {option}"
+            )
         if kind == _ACK:
             return replies
         replies.append((kind, payload))
@@ -269,7 +273,7 @@ def _next_reply(way: socket.socket) -> tuple[int, bool, bytes | OSError]:
             OSError(error_or_flags, os.strerror(error_or_flags)) if error_or_flags else b"",
         )
     if magic != _CHUNK_MAGIC:
-        raise EOFError("it does not speak NBD")
+        raise EOFError("the server does not use the NBD protocol")
     done, kind = bool(error_or_flags >> 16 & _DONE), error_or_flags & 0xFFFF
     length = int.from_bytes(_exactly(way, 4), "big")
     if kind == _DATA_CHUNK:
@@ -284,12 +288,12 @@ def _next_reply(way: socket.socket) -> tuple[int, bool, bytes | OSError]:
 
 def _exactly(way: socket.socket, count: int) -> bytes:
     if not 0 <= count <= _CHUNK_BYTES_MAX:
-        raise EOFError(f"it announces {count} bytes")
+        raise EOFError(f"the server announced an invalid length of {count} bytes")
     data = b""
     while len(data) < count:
         more = way.recv(count - len(data), socket.MSG_WAITALL)
         if not more:
-            raise EOFError("it has hung up")
+            raise EOFError("the server closed the connection")
         data += more
     return data
 

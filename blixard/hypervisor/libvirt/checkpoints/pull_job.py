@@ -2,8 +2,8 @@
 
 The job is the same as libvirt's pull-mode backup: QEMU copies each block to a scratch file before
 the guest overwrites it, and exports that file backed by the disk. Blixard sends the QMP commands
-itself, through libvirt; docs/development/decisions/062-checkpoints.md explains why. Functions that take a
-``virConnect`` or a ``virDomain`` block and may raise libvirtError.
+itself, through libvirt; docs/development/decisions/062-checkpoints.md explains why. Functions that
+take a ``virConnect`` or a ``virDomain`` block and may raise libvirtError.
 
 Source: QEMU, docs/interop/bitmaps.rst and live-block-operations.rst.
 """
@@ -79,7 +79,7 @@ def scratch_files(libvirt_directory: Path, uuid: str) -> Iterator[Path]:
 def prepare(domain: Any, found: Survey, place: Place) -> None:
     """Open the existing, empty scratch files and start the NBD server before the checkpoint."""
     if domain.jobInfo()[0] != libvirt.VIR_DOMAIN_JOB_NONE:
-        raise BlixardError(Code.CONFLICT, f"libvirt has another job at domain {found.name}")
+        raise BlixardError(Code.CONFLICT, f"another libvirt job is running on domain {found.name}")
     for disk in found.written:
         # AppArmor allows no locks there, and the file need not survive QEMU's exit.
         file = {"driver": "file", "filename": str(place.scratch(disk.name)), "locking": "off"}
@@ -152,7 +152,10 @@ def end(domain: Any, place: Place) -> None:
     until = time.monotonic() + _END_SECONDS
     while job_ids:
         if time.monotonic() > until:
-            raise BlixardError(Code.UNAVAILABLE, f"the reading of {domain.name()} does not end")
+            raise BlixardError(
+                Code.UNAVAILABLE,
+                f"timed out waiting for the checkpoint export of {domain.name()} to stop",
+            )
         for job in job_ids:
             _unless_gone(domain, "job-cancel", id=job)
         time.sleep(_ASK_AGAIN_SECONDS)  # this dedicated connection receives no events

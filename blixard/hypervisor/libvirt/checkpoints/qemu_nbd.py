@@ -122,7 +122,7 @@ async def _make(path: Path, size_bytes: int, base: Overlay | None) -> None:
         await volume_files.create_volume(path, size_bytes)
         had = await asyncio.to_thread(volume_files.usable_size, path)
     else:
-        with file_errors(f"making {path}"):
+        with file_errors(f"creating {path}"):
             await asyncio.to_thread(make_directory, path.parent)
             header = await asyncio.to_thread(read_header, path)
             had = size_bytes if header is None else header.size_bytes
@@ -137,7 +137,9 @@ async def _header(path: Path) -> Qcow2Header:
     if header is None:
         raise BlixardError(Code.FAILED_PRECONDITION, f"the disk {path} is missing")
     if header.backing_path and header.backing_format not in {"raw", "qcow2"}:
-        message = f"{path} is not a disk of ours: it does not state the format of its image"
+        message = (
+            f"{path} is not a Blixard disk: it does not specify the format of its backing file"
+        )
         raise BlixardError(Code.FAILED_PRECONDITION, message)
     return header
 
@@ -209,7 +211,7 @@ async def _check(server: asyncio.Task[Ended], links: Sequence[Nbd], fd: int, pat
     """Stop qemu-nbd, and raise its error if it failed."""
     await uninterrupted(_end(server, links))
     if server.cancelled() or isinstance(server.exception(), TimeoutError):
-        raise BlixardError(Code.UNAVAILABLE, f"{QEMU_NBD} did not let go of {path} in time")
+        raise BlixardError(Code.UNAVAILABLE, f"{QEMU_NBD} did not release {path} in time")
     if isinstance(error := server.exception(), OSError):
         raise translate_os_error(error, f"starting {QEMU_NBD}") from error
     if (ended := server.result()).status:

@@ -33,15 +33,15 @@ async def make_scratch_files(found: Survey, place: Place) -> None:
         if (lacking := -await asyncio.to_thread(_spare_bytes, directory)) > 0:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
-                f"{directory} has no room for what the guest overwrites while its disks are read: "
-                f"free at least {(lacking >> 20) + 1} MiB there",
+                f"{directory} has too little free space for the blocks that the guest overwrites "
+                f"while its disks are read: free at least {(lacking >> 20) + 1} MiB there",
             )
         for disk in found.written:
             await _make(place.here(place.scratch(disk.name)), disk.size_bytes)
     except FileNotFoundError as error:
         raise went_off(place.uuid) from error
     except OSError as error:
-        raise translate_os_error(error, f"making a scratch file in {directory}") from error
+        raise translate_os_error(error, f"creating a scratch file in {directory}") from error
 
 
 async def until_full(directory: Path, over: asyncio.Event) -> bool:

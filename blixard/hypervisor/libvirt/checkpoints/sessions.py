@@ -1,4 +1,6 @@
-"""Implements checkpoint read sessions for libvirt. See docs/development/decisions/062-checkpoints.md."""
+"""Implements checkpoint read sessions for libvirt. See
+docs/development/decisions/062-checkpoints.md.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +82,7 @@ class Readings:
         """Implement Checkpoints.chains."""
         query = partial(bitmaps.survey, uuid=uuid, owner=self._owner)
         found = await self._serial.run(
-            uuid, self._guests.call(f"look at the disks of domain {uuid}", query), cut=True
+            uuid, self._guests.call(f"inspect the disks of domain {uuid}", query), cut=True
         )
         return frozenset(chain_of(name) for disk in found.disks for name in disk.bitmaps) - {""}
 
@@ -100,7 +102,7 @@ class Readings:
 
         async def check() -> str:
             query = partial(backup_job.is_on, uuid=uuid, owner=self._owner)
-            in_use = await self._guests.call(f"look at domain {uuid}", query)
+            in_use = await self._guests.call(f"inspect domain {uuid}", query)
             return await find_damage(path, base_path=base_path, in_use=in_use)
 
         return await self._serial.run(uuid, check(), cut=True)
@@ -119,10 +121,10 @@ class Readings:
         The root disk's bitmaps are dropped first. Without them, the volumes' bitmaps are ignored.
         """
         query = partial(bitmaps.written_in, uuid=uuid, owner=self._owner, snapshot=snapshot)
-        written = await self._guests.call(f"look at snapshot {snapshot!r} of domain {uuid}", query)
+        written = await self._guests.call(f"inspect snapshot {snapshot!r} of domain {uuid}", query)
         if written is None:
             return
-        await self._jobs.make_way(uuid, "the domain goes back to a snapshot")
+        await self._jobs.make_way(uuid, "the domain is being reverted to a snapshot")
         found = await self._drop(uuid, bitmap_files.ours)
         for path in set(written) - {disk.path for disk in found.disks}:
             await bitmap_files.drop(Path(path), bitmap_files.ours)
@@ -138,13 +140,13 @@ class Readings:
         if found is None or on != (found.boot is not None):
             return
         if {disk.path for disk in found.disks[1:]} != {disk.path for disk in domain.disks}:
-            await self._jobs.make_way(domain.uuid, "a volume is plugged in or out")
+            await self._jobs.make_way(domain.uuid, "a volume is being attached or detached")
 
     async def before_writing(self, path: str) -> None:
         """End any session of a stopped domain that reads this file, before the file changes."""
         for uuid, found in tuple(self._read.items()):
             if found.boot is None and any(disk.path == path for disk in found.disks):
-                await self._jobs.turns.end(uuid, "one of them is changed")
+                await self._jobs.turns.end(uuid, "one of the disks is being modified")
 
     async def _drop(
         self, uuid: str, which: Which, check: Callable[[Survey], Awaitable[None]] | None = None
@@ -185,7 +187,9 @@ class Readings:
                 await self._drop(uuid, outdated)  # only now, so that a failure preserves the chain
             state = await asyncio.to_thread(self._boot_state, uuid, found)
         except BaseException:
-            await turn.end("it could not begin")  # clean up before releasing the domain's lock
+            await turn.end(
+                "the checkpoint export failed to start"
+            )  # clean up before releasing the domain's lock
             raise
         self._read[uuid] = found
         self._jobs.turns.begin(uuid, turn)
@@ -331,7 +335,9 @@ async def _stop(servers: AsyncExitStack) -> None:
     try:
         await servers.aclose()
     except BlixardError as error:
-        _log.warning("at the end of a reading: %s", error)  # the data already read is still valid
+        _log.warning(
+            "failed to close a checkpoint export: %s", error
+        )  # the data already read is still valid
 
 
 async def _watch(turn: Turn, link: Nbd, scratch: Path | None) -> None:
@@ -339,9 +345,9 @@ async def _watch(turn: Turn, link: Nbd, scratch: Path | None) -> None:
     if scratch is None:
         await link.lost.wait()
     elif await until_full(scratch, link.lost):
-        await turn.end(f"{scratch} runs full")
-    await turn.end("QEMU does not serve them any more")
+        await turn.end(f"{scratch} is running out of space")
+    await turn.end("QEMU stopped exporting the disks")
 
 
 def _defect(error: BaseException) -> None:
-    _log.error("watching a reading failed on a defect", exc_info=error)
+    _log.error("unexpected error while monitoring a checkpoint export", exc_info=error)

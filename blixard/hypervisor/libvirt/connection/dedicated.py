@@ -77,4 +77,4 @@ def over_its_own(uri: str, function: Callable[[Any], T]) -> T:
             connect.close()
         except libvirt.libvirtError as error:
             # The connection was already lost.
-            _log.debug("while disconnecting from libvirt: %s", error)
+            _log.debug("error while disconnecting from libvirt: %s", error)

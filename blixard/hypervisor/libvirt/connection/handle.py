@@ -83,4 +83,4 @@ class Line:
             try:
                 cleanup()
             except libvirt.libvirtError as error:
-                _log.debug("while disconnecting from libvirt: %s", error)
+                _log.debug("error while disconnecting from libvirt: %s", error)

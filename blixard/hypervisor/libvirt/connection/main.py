@@ -115,7 +115,7 @@ class Connection:
                 async with asyncio.timeout(self._timeout_seconds):
                     await asyncio.wrap_future(self._threads.submit(line.hang_up))
         except TimeoutError:
-            _log.warning("libvirtd did not answer while disconnecting from %s", self._uri)
+            _log.warning("timed out disconnecting from libvirtd at %s", self._uri)
         finally:
             for pool in threads:
                 if pool is not None:
@@ -155,7 +155,7 @@ class Connection:
             if dead is not None and self._dialler is not None:
                 self._dialler.submit(dead.hang_up)
             self._line = await self._redial()
-            _log.info("connected again to libvirt at %s", self._uri)
+            _log.info("reconnected to libvirt at %s", self._uri)
             self._on_connect()
 
     def _replace_threads(self) -> None:
@@ -170,7 +170,7 @@ class Connection:
             try:
                 return await self._dial()
             except libvirt.libvirtError as error:
-                _log.debug("libvirt at %s is still away: %s", self._uri, error)
+                _log.debug("libvirt at %s is still unreachable: %s", self._uri, error)
             await asyncio.sleep(delay)
             delay = min(2 * delay, RECONNECT_SECONDS_MAX)
 
@@ -292,4 +292,4 @@ def _tell(
     try:
         loop.call_soon_threadsafe(function, *values)
     except RuntimeError:
-        _log.debug("libvirt reported a change after the event loop had ended")
+        _log.debug("ignoring a libvirt event that arrived after the event loop closed")

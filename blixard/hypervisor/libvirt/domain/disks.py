@@ -45,8 +45,8 @@ def update_disks(running: Any, domain: Domain, cache: Cache) -> None:
     if held:
         raise BlixardError(
             Code.UNAVAILABLE,
-            f"the guest of {domain.name} has not let go of {', '.join(held)} yet: "
-            "unmount there what it holds, or restart it",
+            f"the guest of {domain.name} has not released {', '.join(held)} yet: unmount the "
+            "affected file systems in the guest, or restart the guest",
             retry_after=RETRY_AFTER_SECONDS,
         )
 
@@ -117,7 +117,8 @@ def _attach(running: Any, disk: Disk, cache: Cache) -> None:
             raise
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"the running guest has no port left for volume {disk.name}: restart it to attach it",
+            f"the running guest has no free PCI port for volume {disk.name}: restart the guest to "
+            "attach the volume",
         ) from error
 
 
@@ -129,7 +130,7 @@ def _change_disc(running: Any, cdrom: Cdrom | None, drive: str = disks_xml.CDROM
     if not disks_xml.has_drive(root, drive):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            "the running guest has no CD-ROM drive: restart it to get one",
+            "the running guest has no CD-ROM drive: restart the guest to add a drive",
         )
     try:
         running.updateDeviceFlags(_text(disks_xml.cdrom_element(cdrom, drive)), _LIVE)

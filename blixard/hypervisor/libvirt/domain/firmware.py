@@ -31,6 +31,6 @@ def firmware_looked_for() -> Iterator[None]:
             raise
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            "this host has no UEFI firmware that libvirt finds: install the package ovmf",
+            "libvirt found no UEFI firmware on this host: install the package ovmf",
             field="firmware",
         ) from error

@@ -32,7 +32,7 @@ from blixard.model.foreign import ForeignDomain
 
 CHAIN_MAX = 64
 _FORMATS = ("raw", "qcow2")
-_BY_IMPORT = "give the output of virsh dumpxml to blixard vm import, which reads"
+_BY_IMPORT = "pass the output of virsh dumpxml to blixard vm import, which also reads"
 
 
 def foreign(connect: Any, /, *, owner: str, left: Left = nothing_left) -> tuple[ForeignDomain, ...]:
@@ -50,11 +50,11 @@ def discard(connect: Any, /, *, name: str, owner: str, left: Left) -> str:
     if domain.isActive():
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"domain {name} is on: virsh shutdown {name}, or virsh destroy {name}, comes first",
+            f"domain {name} is running: first run virsh shutdown {name} or virsh destroy {name}",
             field="domain",
         )
     mark = mark_of(domain)
-    assert mark is not None, "what is left over bears a mark"
+    assert mark is not None, "an orphaned domain always has Blixard metadata"
     clear_volumes(domain)
     domain.undefineFlags(UNDEFINE_ALL)
     return mark.directory
@@ -115,7 +115,7 @@ def _hanging(domain: Any, *, left_over: bool) -> ForeignDomain:
         memory_mib=max_kib // 1024,
         macs=(),
         disk_path="",
-        problem="it is on, and its QEMU does not answer: shut it down first",
+        problem="it is running, and its QEMU process is unresponsive: shut it down first",
         left_over=left_over,
     )
 
@@ -148,7 +148,7 @@ def _resolve(connect: Any, disk: Element) -> None:
 
 def _state_problem(domain: Any) -> str:
     if domain.isActive():
-        return "it is on: shut it down first"
+        return "it is running: shut it down first"
     return "it has a saved state: start it and shut it down" if domain.hasManagedSaveImage() else ""
 
 
@@ -156,7 +156,7 @@ def platform_problem(root: Element) -> str:
     """Return why Blixard cannot provide the machine that a definition describes; or ''."""
     if problem := libvirt_domain.platform_problem(root):
         return problem
-    return "it has devices of the host" if root.find("devices/hostdev") is not None else ""
+    return "it uses host device passthrough" if root.find("devices/hostdev") is not None else ""
 
 
 def _path(disk: Element) -> str:
@@ -171,21 +171,24 @@ def _disk_format(disk: Element) -> str:
 
 def _disks_problem(disks: list[Element]) -> str:
     if not 1 <= len(disks) <= DISKS_MAX + 1:
-        return f"it has {len(disks)} disks; 1 to {DISKS_MAX + 1} can be taken over"
+        return (
+            f"it has {len(disks)} disks, but only domains with 1 to {DISKS_MAX + 1} disks can be "
+            "adopted"
+        )
     return next(filter(None, map(_disk_problem, disks)), "")
 
 
 def _disk_problem(disk: Element) -> str:
     path, format_ = _path(disk), _disk_format(disk)
     if disk.get("type") != "file" or not path:
-        return f"its disk {target(disk)} is no file: {_BY_IMPORT} block devices too"
+        return f"its disk {target(disk)} is not a file: {_BY_IMPORT} block devices"
     if format_ not in _FORMATS:
         return (
-            f"its disk's format is {format_ or 'not stated'}; raw and qcow2 can be taken over: "
-            f"{_BY_IMPORT} vmdk, vdi, vhd and vhdx too"
+            f"its disk format is {format_ or 'not specified'}, but only raw and qcow2 can be "
+            f"adopted: {_BY_IMPORT} vmdk, vdi, vhd and vhdx"
         )
     if disk.find("source/slices") is not None or disk.find(".//encryption") is not None:
-        return "its disk is encrypted, or a slice of a file"
+        return "its disk is encrypted or is a slice of a file"
     try:
         return _chain_problem(Path(path), format_)
     except (OSError, BlixardError) as error:
@@ -205,13 +208,11 @@ def _chain_problem(path: Path, format_: str) -> str:
         if header is None or not header.backing_path:
             return ""
         if header.backing_format not in _FORMATS:
-            return (
-                f"{path} does not state the format of {header.backing_path}, which it is based on"
-            )
+            return f"{path} does not specify the format of its backing file {header.backing_path}"
         if ":" in header.backing_path.partition("/")[0]:
-            return f"{path} is based on {header.backing_path}, which is no file"
+            return f"{path} is backed by {header.backing_path}, which is not a file"
         path, format_ = path.parent / header.backing_path, header.backing_format
-    return f"its disk is based on more than {CHAIN_MAX} others"
+    return f"its disk has a backing chain of more than {CHAIN_MAX} files"
 
 
 def unchanged_since(path: Path, before: os.stat_result) -> None:
@@ -223,5 +224,7 @@ def unchanged_since(path: Path, before: os.stat_result) -> None:
         before.st_mtime_ns,
     ):
         raise BlixardError(
-            Code.CONFLICT, f"the disk {path} was written while it was read: was its domain started?"
+            Code.CONFLICT,
+            f"the disk {path} was modified while it was being read: check whether its domain was "
+            "started",
         )

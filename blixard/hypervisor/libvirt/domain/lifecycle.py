@@ -204,7 +204,7 @@ def undefine(
     elif not ((unmarked := found.unmarked_disk) and str(Path(unmarked).parent) == directory):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"domain {uuid} was not defined by this backend and is left alone",
+            f"domain {uuid} is not managed by this node, so it was left unchanged",
             field="uuid",
         )
     try:
@@ -241,7 +241,9 @@ def open_console(connect: Any, stream: Any, /, *, uuid: str, owner: str, force: 
     """
     domain = our_domain(connect, uuid, owner)
     if not domain.isActive():
-        raise BlixardError(Code.FAILED_PRECONDITION, f"domain {uuid} is off: it has no console")
+        raise BlixardError(
+            Code.FAILED_PRECONDITION, f"domain {uuid} is not running, so it has no console"
+        )
     safe = libvirt.VIR_DOMAIN_CONSOLE_FORCE if force else libvirt.VIR_DOMAIN_CONSOLE_SAFE
     domain.openConsole(None, stream, safe)
 

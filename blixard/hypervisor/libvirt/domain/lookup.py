@@ -88,7 +88,9 @@ def definition_of(domain: Any) -> Definition:
 
 
 def _unknown(uuid: str) -> BlixardError:
-    return BlixardError(Code.NOT_FOUND, f"there is no domain {uuid} of ours", field="uuid")
+    return BlixardError(
+        Code.NOT_FOUND, f"there is no domain {uuid} managed by this node", field="uuid"
+    )
 
 
 def check_identity(connect: Any, /, *, domain: Domain, owner: str) -> str:
@@ -105,7 +107,7 @@ def check_identity(connect: Any, /, *, domain: Domain, owner: str) -> str:
     if present.mark is None and present.unmarked_disk != domain.overlay.path:
         raise BlixardError(
             Code.ALREADY_EXISTS,
-            f"domain {domain.uuid} was not defined by this backend and is left alone",
+            f"domain {domain.uuid} is not managed by this node, so it was left unchanged",
             field="uuid",
         )
     if present.mark is not None:
@@ -120,7 +122,7 @@ def check_name_free(connect: Any, uuid: str, name: str) -> None:
     if namesake is not None and namesake.UUIDString() != uuid:
         raise BlixardError(
             Code.ALREADY_EXISTS,
-            f"{name!r} is the name of domain {namesake.UUIDString()}",
+            f"the name {name!r} is already used by domain {namesake.UUIDString()}",
             field="name",
         )
 
@@ -129,6 +131,6 @@ def check_directory(uuid: str, mark: Mark, directory: str) -> None:
     if mark.directory != directory:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"domain {uuid} lives in {mark.directory!r}, not {directory!r}",
+            f"the directory of domain {uuid} is {mark.directory!r}, not {directory!r}",
             field="directory",
         )

@@ -38,7 +38,7 @@ def disk_to_copy(connect: Any, /, *, uuid: str, owner: str) -> str:
     """Return the root disk's path. Raises FAILED_PRECONDITION unless off and not saved."""
     found = look_up(connect, uuid, owner)
     if found is None or found.mark is None:
-        raise not_to_copy(uuid, "is not there")
+        raise not_to_copy(uuid, "does not exist")
     if found.domain.isActive():
         raise not_to_copy(uuid, IS_ON)
     if is_saved(found.domain):

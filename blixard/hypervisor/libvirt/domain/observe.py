@@ -176,7 +176,9 @@ def _told(domain: Any, what: str, ask: Callable[[], T], otherwise: T) -> T:
     except libvirt.libvirtError as error:
         if is_no_domain(error) or is_lost(error):
             raise
-        _log.info("libvirt does not tell the %s of domain %s: %s", what, domain.name(), error)
+        _log.info(
+            "failed to query the %s of domain %s from libvirt: %s", what, domain.name(), error
+        )
         return otherwise
 
 

@@ -23,7 +23,7 @@ ARRIVING = frozenset({libvirt.VIR_DOMAIN_PAUSED_MIGRATION, libvirt.VIR_DOMAIN_PA
 # libvirtd restarted.
 _FAILURES = {
     libvirt.VIR_DOMAIN_SHUTOFF_FAILED: "its process ended unexpectedly or could not be started",
-    libvirt.VIR_DOMAIN_SHUTOFF_DAEMON: "its process was gone when libvirtd came back",
+    libvirt.VIR_DOMAIN_SHUTOFF_DAEMON: "its process had exited when libvirtd restarted",
     libvirt.VIR_DOMAIN_SHUTOFF_CRASHED: "the guest or its process crashed",
 }
 

@@ -41,7 +41,7 @@ def prepare(domain: Domain, states: Path) -> None:
             field="tpm",
         )
     brought, place = VmFiles(Path(domain.directory)).tpm_state, file_of(domain.uuid, states)
-    with file_errors("putting the TPM's state in place"):
+    with file_errors("installing the TPM state"):
         if not brought.exists():
             return
         for directory in (states, *reversed(place.parents[:2])):
@@ -55,5 +55,5 @@ def prepare(domain: Domain, states: Path) -> None:
 
 def remove(uuid: str, states: Path) -> None:
     """Remove the TPM state, if any, of a domain that has left this host."""
-    with file_errors("removing the TPM's state"):
+    with file_errors("removing the TPM state"):
         remove_directory(states / uuid)

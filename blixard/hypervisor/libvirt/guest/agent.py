@@ -82,7 +82,7 @@ def message(command: str, arguments: Mapping[str, Any]) -> str:
     if len(text.encode()) > MESSAGE_BYTES_MAX:
         raise BlixardError(
             Code.INVALID_ARGUMENT,
-            f"a message of {len(text)} characters to a guest agent is too long",
+            f"the guest agent message is too long ({len(text)} characters)",
             field="command",
         )
     return text
@@ -129,8 +129,8 @@ class Turns:
         if self._links.total() >= LINKS_MAX or self._links[uuid] >= LINKS_PER_GUEST_MAX:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
-                f"too many commands and copies in guests go on: at most {LINKS_PER_GUEST_MAX} in "
-                f"one, {LINKS_MAX} on this node",
+                "too many guest commands and file copies are running: the limit is "
+                f"{LINKS_PER_GUEST_MAX} per guest and {LINKS_MAX} per node",
                 retry_after=RETRY_AFTER_SECONDS,
             )
         self._links[uuid] += 1
@@ -186,14 +186,14 @@ class LibvirtLink:
     async def addresses(self) -> tuple[str, ...]:
         """Return the guest's IP addresses. Raises as `ask` does."""
         async with self._turns.turn(self._uuid):
-            return await self._call("tell its addresses", self._addresses, ADDRESSES_SECONDS)
+            return await self._call("query the IP addresses", self._addresses, ADDRESSES_SECONDS)
 
     async def close(self) -> None:
         """Close the connection and stop the thread."""
         try:
-            await self._call("let the guest agent go", self._hang_up, 0)
+            await self._call("close the guest agent connection", self._hang_up, 0)
         except BlixardError as error:
-            _log.warning("while leaving the guest agent of %s: %s", self.name, error)
+            _log.warning("failed to close the guest agent connection of %s: %s", self.name, error)
         finally:
             self._thread.stop()
 
@@ -244,7 +244,7 @@ class LibvirtLink:
             return not_running(self.name)
         if code in AWAY:
             return silent(self.name, command) if self._was_there() else not_connected(self.name)
-        return translate(error, f"ask the guest agent of {self.name} for {command}")
+        return translate(error, f"send {command} to the guest agent of {self.name}")
 
     def _was_there(self) -> bool:
         """Return whether an agent was connected when the command was sent."""

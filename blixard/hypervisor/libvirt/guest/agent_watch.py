@@ -122,13 +122,15 @@ class AgentWatch:
             if not await self._connected(uuid):
                 return NOTHING
         except BlixardError as error:
-            _log.debug("cannot tell whether the agent of %s is connected: %s", uuid, error)
+            _log.debug(
+                "failed to check whether the guest agent of %s is connected: %s", uuid, error
+            )
             return before
         try:
             return Known(True, await self._addresses(uuid))
         except BlixardError as error:
             # The agent is hung, paused or misbehaving. Keep its last reported addresses.
-            _log.info("the guest agent of %s did not tell its addresses: %s", uuid, error)
+            _log.info("the guest agent of %s did not report its IP addresses: %s", uuid, error)
             return Known(True, before.addresses)
 
 
@@ -142,7 +144,7 @@ async def _rung(bell: asyncio.Event, patience: float | None) -> None:
 
 
 def _defect(error: BaseException) -> None:
-    _log.error("watching a guest's agent failed on a defect", exc_info=error)
+    _log.error("unexpected error while monitoring a guest agent", exc_info=error)
 
 
 class _Watcher:

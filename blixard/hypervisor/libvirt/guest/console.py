@@ -95,7 +95,7 @@ class LibvirtConsole:
         try:
             await self._answer("close the console", self._hung_up)
         except BlixardError as error:
-            _log.warning("while closing the console of %s: %s", self._uuid, error)
+            _log.warning("failed to close the console of %s: %s", self._uuid, error)
 
     async def _call(self, operation: str, function: Callable[[], T]) -> T:
         return await self._answer(operation, self._thread.submit(function))
@@ -127,7 +127,7 @@ class LibvirtConsole:
 
     def _ended(self) -> BlixardError:
         return BlixardError(
-            Code.FAILED_PRECONDITION, f"the console of domain {self._uuid} has ended"
+            Code.FAILED_PRECONDITION, f"the console of domain {self._uuid} is closed"
         )
 
     def _happened(self, stream: Any, events: int, _: None) -> None:
@@ -155,7 +155,7 @@ class LibvirtConsole:
         try:
             self._loop.call_soon_threadsafe(function, *values)
         except RuntimeError:
-            _log.debug("a console spoke after the event loop had ended")
+            _log.debug("ignoring a console event that arrived after the event loop closed")
 
     def _hang_up(self) -> None:
         stream, self._stream = self._stream, None
@@ -169,4 +169,4 @@ class LibvirtConsole:
             try:
                 cleanup()
             except libvirt.libvirtError as error:
-                _log.debug("while closing the console of %s: %s", self._uuid, error)
+                _log.debug("failed to close the console of %s: %s", self._uuid, error)

@@ -35,7 +35,7 @@ class Handover:
         """Return the descriptor, which the caller then owns."""
         with self._lock:
             descriptor, self._descriptor = self._descriptor, None
-        assert descriptor is not None, "nothing was handed over"
+        assert descriptor is not None, "no descriptor was stored"
         return descriptor
 
     def give_up(self) -> None:
@@ -51,7 +51,9 @@ def hand_display(connect: Any, /, *, uuid: str, owner: str, handover: Handover) 
     """Open a VNC connection. Raises FAILED_PRECONDITION if the guest is off or has no display."""
     domain = our_domain(connect, uuid, owner)
     if not domain.isActive():
-        raise BlixardError(Code.FAILED_PRECONDITION, f"domain {uuid} is off: it has no display")
+        raise BlixardError(
+            Code.FAILED_PRECONDITION, f"domain {uuid} is not running, so it has no display"
+        )
     live = read_definition(domain.XMLDesc())
     if live is None or not live.has_display:
         raise BlixardError(
@@ -109,4 +111,4 @@ class LibvirtDisplay:
 
 
 def _ended() -> BlixardError:
-    return BlixardError(Code.FAILED_PRECONDITION, "the conversation with the display has ended")
+    return BlixardError(Code.FAILED_PRECONDITION, "the connection to the display is closed")

@@ -75,7 +75,7 @@ class Clocks:
                 while not await self._done(uuid):
                     await self._bells[uuid].wait()
         except TimeoutError:
-            _log.info("the clock of domain %s may be behind: no agent answered", uuid)
+            _log.info("the clock of domain %s may be behind: the guest agent did not respond", uuid)
         finally:
             del self._tasks[uuid], self._bells[uuid]
 
@@ -84,20 +84,20 @@ class Clocks:
         self._bells[uuid].clear()
         if not self._trusted():
             _log.warning(
-                "the clock of domain %s is not set: other nodes do not confirm this host's time",
+                "not setting the clock of domain %s: other nodes do not confirm this host's time",
                 uuid,
             )
             return True
         try:
             behind = await self._catch_up(uuid)
         except BlixardError as error:
-            _log.info("the clock of domain %s was not set: %s", uuid, error)
+            _log.info("failed to set the clock of domain %s: %s", uuid, error)
             # Retry for an agent that is not yet connected or is unresponsive.
             return isinstance(error, Refused) or error.code is Code.NOT_FOUND
         if behind:
-            _log.info("the clock of domain %s was %.0f s behind and is set", uuid, behind)
+            _log.info("corrected the clock of domain %s, which was %.0f s behind", uuid, behind)
         return not self._bells[uuid].is_set()
 
 
 def _defect(error: BaseException) -> None:
-    _log.error("setting a guest's clock failed on a defect", exc_info=error)
+    _log.error("unexpected error while setting a guest's clock", exc_info=error)

@@ -42,7 +42,7 @@ def _cpu(connect: Any, accelerator: Accelerator, capabilities: str) -> HostCpu |
     except libvirt.libvirtError as error:
         if is_lost(error):
             raise
-        _log.warning("libvirt does not tell what CPU guests can have here: %s", error)
+        _log.warning("failed to query libvirt for the guest CPU that this host supports: %s", error)
         return None
     found = cpu_xml.read_cpu(short, expanded, models)
     if accelerator is Accelerator.KVM:

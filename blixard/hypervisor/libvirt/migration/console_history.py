@@ -45,7 +45,7 @@ def place_of(name: str, log: Path) -> Path:
     """Return the path for a received log file. Raises INVALID_ARGUMENT for any other name."""
     found = _NAME.fullmatch(name)
     if found is None:
-        raise BlixardError(Code.INVALID_ARGUMENT, f"there is no place for the file {name!r}")
+        raise BlixardError(Code.INVALID_ARGUMENT, f"unexpected file {name!r} in the migration")
     number, mark = found.groups()
     return log.with_name(f"{log.name}{mark}" if mark else f"{log.name}.{int(number)}")
 
@@ -94,4 +94,4 @@ async def send(log: Path, sockets: Sockets) -> None:
             )
             await in_own_thread(work, connection)
     except (BlixardError, OSError) as error:
-        _log.warning("the console's log %s stays behind: %s", log, error)
+        _log.warning("failed to send the console log %s to the migration target: %s", log, error)

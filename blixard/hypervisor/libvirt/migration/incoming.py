@@ -72,14 +72,14 @@ class IncomingMigrations:
         query = partial(migration.has_arrived, uuid=uuid, owner=self.client.owner, persist=persist)
         if (reception := self.listeners.offline.get(uuid)) is not None and not reception.whole:
             return False
-        return await self.client.guests.call(f"look for domain {uuid}", query)
+        return await self.client.guests.call(f"look up domain {uuid}", query)
 
     async def _receive(
         self, domain: Domain, volume_bytes: Mapping[str, int], sockets: Sockets, *, live: bool
     ) -> Berth:
         await self.listeners.close(domain.uuid)
         free = partial(migration.check_free, uuid=domain.uuid, owner=self.client.owner)
-        await self.client.connection.call(f"look for domain {domain.uuid}", free)
+        await self.client.connection.call(f"look up domain {domain.uuid}", free)
         remove = partial(
             domains.undefine,
             uuid=domain.uuid,
@@ -87,7 +87,7 @@ class IncomingMigrations:
             owner=self.client.owner,
             network=self.networks.nat_name,
         )
-        await self.client.ends.call(f"remove what is left of domain {domain.uuid}", remove)
+        await self.client.ends.call(f"remove the leftovers of domain {domain.uuid}", remove)
         await remove_storage(domain.directory)
         await asyncio.to_thread(tpm_state.remove, domain.uuid, self.client.tpm_states)
         await asyncio.to_thread(tpm_state.prepare, domain, self.client.tpm_states)
@@ -133,7 +133,7 @@ class IncomingMigrations:
     async def _make_way(self, uuid: str, sockets: Sockets) -> None:
         self.listeners.sockets[uuid] = sockets
         uid, gid = await self.client.connection.call(
-            "tell who runs guests", migration.process_owner
+            "report the user that runs guests", migration.process_owner
         )
         await asyncio.to_thread(migration_sockets.make_directory, sockets, uid=uid, gid=gid)
 
@@ -162,7 +162,7 @@ class IncomingMigrations:
             return console_history.place_of(name, log)
 
         async def settle(letter: Letter) -> None:
-            with file_errors("sorting the console's log"):
+            with file_errors("merging the console logs"):
                 await asyncio.to_thread(console_history.join, log)
 
         def more(letter: Letter) -> bool:
@@ -178,14 +178,16 @@ class IncomingMigrations:
         try:
             notes = msgspec.msgpack.decode(letter.notes, type=offline_files.Baggage)
         except msgspec.MsgspecError as error:
-            raise BlixardError(Code.INVALID_ARGUMENT, f"what came is no domain: {error}") from error
+            raise BlixardError(
+                Code.INVALID_ARGUMENT, f"the received domain metadata is invalid: {error}"
+            ) from error
         await _settle_disk(domain.overlay)
         try:
             await self._complete(domain, berth, notes)
         except BlixardError:
             forget = partial(offline_files.let_go, uuid=domain.uuid, owner=self.client.owner)
             with suppress(BlixardError):  # the domain may not be defined yet
-                await self.client.guests.call(f"forget domain {domain.uuid}", forget)
+                await self.client.guests.call(f"undefine domain {domain.uuid}", forget)
             raise
 
     async def _complete(self, domain: Domain, berth: Berth, notes: offline_files.Baggage) -> None:
@@ -199,7 +201,9 @@ class IncomingMigrations:
         if await asyncio.to_thread(memory.exists):
             await asyncio.to_thread(shutil.move, memory, file_of(domain.name, self.client.saves))
             settle = partial(offline_files.settle_memory, name=domain.name, berth=berth)
-            await self.client.guests.call(f"settle the memory of domain {uuid}", settle)
+            await self.client.guests.call(
+                f"update the saved memory of domain {uuid} for this host", settle
+            )
 
 
 async def _no_overlay(overlay: Overlay) -> bool:
@@ -213,11 +217,11 @@ async def _settle_disk(overlay: Overlay) -> None:
     path = Path(overlay.path)
     header = await asyncio.to_thread(read_header, path)
     if header is None:
-        raise BlixardError(Code.INVALID_ARGUMENT, "no root disk came")
+        raise BlixardError(Code.INVALID_ARGUMENT, "the migration did not include a root disk")
     if (header.backing_path, header.backing_format) != (overlay.base_path, overlay.base_format):
         await rebase_qcow2(path, overlay.base_path, overlay.base_format)
         header = await asyncio.to_thread(read_header, path)
-        assert header is not None, "it was there just now"
+        assert header is not None, "the disk existed before the rebase"
     check_existing(overlay, header)
 
 

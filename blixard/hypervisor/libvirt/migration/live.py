@@ -85,7 +85,7 @@ def migrate(
         domain.suspend()
         raise BlixardError(
             Code.UNAVAILABLE,
-            f"domain {uuid} was still marked by an earlier attempt to move it: try again",
+            f"domain {uuid} was still marked as paused by an earlier migration attempt: try again",
             retry_after=RETRY_AFTER_SECONDS,
         ) from error
 
@@ -183,7 +183,7 @@ def why_not_live(connect: Any, /, *, uuid: str, owner: str) -> str:
     if not domain.isActive():
         return ""
     if count := domain.snapshotNum():
-        return f"it has {count} snapshot{'s' * (count > 1)}, which libvirt leaves behind"
+        return f"it has {count} snapshot{'s' * (count > 1)}, which libvirt cannot live-migrate"
     return what_stays(definition_xml(domain, live=True))
 
 

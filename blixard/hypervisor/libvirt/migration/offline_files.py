@@ -53,7 +53,9 @@ def pack(
     """
     domain = our_domain(connect, uuid, owner)
     if domain.isActive():
-        raise BlixardError(Code.FAILED_PRECONDITION, f"domain {uuid} is on: shut it down first")
+        raise BlixardError(
+            Code.FAILED_PRECONDITION, f"domain {uuid} is running: shut it down first"
+        )
     xml = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_INACTIVE)
     snapshots = domain.listAllSnapshots(libvirt.VIR_DOMAIN_SNAPSHOT_LIST_TOPOLOGICAL)
     described = tuple(
@@ -110,7 +112,7 @@ def place_of(name: str, domain: Domain) -> Path:
     own = name.removeprefix(_OWN)
     if name.startswith(_OWN) and own == PurePosixPath(own).name and own not in {"", ".", ".."}:
         return Path(domain.directory) / own
-    raise BlixardError(Code.INVALID_ARGUMENT, f"there is no place for the file {name!r}")
+    raise BlixardError(Code.INVALID_ARGUMENT, f"unexpected file {name!r} in the migration")
 
 
 def define_snapshots(connect: Any, /, *, uuid: str, owner: str, baggage: Baggage) -> None:

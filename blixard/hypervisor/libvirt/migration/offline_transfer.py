@@ -119,7 +119,7 @@ class Reception:
             self._door.setblocking(False)
         except OSError as error:
             self._door.close()
-            raise translate_os_error(error, f"listening at {path}") from error
+            raise translate_os_error(error, f"listening on {path}") from error
         self._task = spawn(self._run(), name=f"files at {path}", on_failure=_defect)
 
     def end(self) -> None:
@@ -162,7 +162,7 @@ class Reception:
             except BlixardError as error:
                 problem = error
             if problem is not None:
-                _log.warning("a domain did not come: %s", problem)
+                _log.warning("failed to receive a migrating domain: %s", problem)
         return letter
 
 
@@ -192,11 +192,13 @@ async def connected(path: str) -> socket.socket:
         await asyncio.get_running_loop().sock_connect(connection, path)
     except OSError as error:
         connection.close()
-        message = f"cannot reach the target at {path}: {os.strerror(error.errno or 0)}"
+        message = (
+            f"cannot connect to the migration target at {path}: {os.strerror(error.errno or 0)}"
+        )
         raise BlixardError(Code.UNAVAILABLE, message, retry_after=1.0) from error
     connection.setblocking(True)
     return connection
 
 
 def _defect(error: BaseException) -> None:
-    _log.error("taking in a domain failed on a defect", exc_info=error)
+    _log.error("unexpected error while receiving a migrating domain", exc_info=error)

@@ -48,7 +48,7 @@ class OutgoingMigrations:
 
         async def in_its_turn() -> bool:
             await self._check_responsive(uuid)
-            await self._readings.before_change(uuid, "the domain moves to another host")
+            await self._readings.before_change(uuid, "the domain is migrating to another host")
             if berth.live:
                 return await self._send_guest(uuid, berth, sockets, pace, told)
             parting = Parting(pace, told)
@@ -72,7 +72,7 @@ class OutgoingMigrations:
     async def why_not_live(self, uuid: str) -> str:
         query = partial(migration.why_not_live, uuid=check_uuid(uuid), owner=self._client.owner)
         await self._check_responsive(uuid)
-        return await self._client.guests.call(f"look at domain {uuid}", query)
+        return await self._client.guests.call(f"inspect domain {uuid}", query)
 
     async def _check_responsive(self, uuid: str) -> None:
         if why := await self._why_unresponsive(uuid):
@@ -80,7 +80,7 @@ class OutgoingMigrations:
 
     async def _why_unresponsive(self, uuid: str) -> str:
         query = partial(hung.check, uuid=uuid, owner=self._client.owner)
-        return await self._client.connection.call(f"look at the process of domain {uuid}", query)
+        return await self._client.connection.call(f"check the QEMU process of domain {uuid}", query)
 
     async def _send_guest(
         self,
@@ -92,14 +92,14 @@ class OutgoingMigrations:
     ) -> bool:
         find_read = partial(offline_files.only_read, uuid=uuid, owner=self._client.owner)
         if volumes := await self._client.guests.call(
-            f"look at the disks of domain {uuid}", find_read
+            f"list the read-only volumes of domain {uuid}", find_read
         ):
             parting = Parting(pace, told)
             files = parting.run(sockets.files, volumes, b"", _nothing_more)
             if not await self._under_way(uuid, parting, files):
                 return False
         find_log = partial(migration.console_log, uuid=uuid, owner=self._client.owner)
-        log = await self._client.guests.call(f"look for the log of domain {uuid}", find_log)
+        log = await self._client.guests.call(f"find the console log of domain {uuid}", find_log)
         inspect = partial(migration_limits.workload, uuid=uuid, owner=self._client.owner)
         workload = await self._client.guests.call(f"inspect the disks of domain {uuid}", inspect)
         departure = Departure(
@@ -127,12 +127,14 @@ class OutgoingMigrations:
             berth=berth,
             saves=self._client.saves,
         )
-        notes, files = await self._client.guests.call(f"pack domain {uuid}", pack)
+        notes, files = await self._client.guests.call(
+            f"collect the definition and files of domain {uuid}", pack
+        )
         files |= await asyncio.to_thread(offline_files.tpm_files, uuid, self._client.tpm_states)
 
         async def gone() -> None:
             forget = partial(offline_files.let_go, uuid=uuid, owner=self._client.owner)
-            await self._client.guests.call(f"forget domain {uuid}", forget)
+            await self._client.guests.call(f"undefine domain {uuid}", forget)
 
         return await parting.run(sockets.files, files, msgspec.msgpack.encode(notes), gone)
 
@@ -150,12 +152,14 @@ class OutgoingMigrations:
         try:
             async with asyncio.timeout(RECALL_SECONDS):
                 while True:
-                    here = await self._client.guests.call(f"recall domain {uuid}", recall)
+                    here = await self._client.guests.call(
+                        f"reclaim domain {uuid} after a migration attempt", recall
+                    )
                     if here is not None:
                         return here
                     await asyncio.sleep(_LOOK_SECONDS)
         except TimeoutError as error:
-            message = f"libvirt still moves domain {uuid} after {RECALL_SECONDS:g} s"
+            message = f"libvirt is still migrating domain {uuid} after {RECALL_SECONDS:g} s"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=1.0) from error
 
 

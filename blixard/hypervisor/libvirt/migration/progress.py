@@ -193,17 +193,18 @@ class Patience(msgspec.Struct, frozen=True, kw_only=True):
         idle_ms = now.time_elapsed - self.busy_ms
         if self.downtime_ms and now.memory_total and idle_ms >= LAST_MS:
             return (
-                f"all of its memory was sent {idle_ms // 1000} s ago, but QEMU does not switch "
-                "over. Migrate the VM with --offline"
+                f"all guest memory was sent {idle_ms // 1000} s ago, but QEMU has not started the "
+                "switchover. Migrate the VM with --offline"
             )
         rounds, ms = now.memory_iteration - self.round, now.time_elapsed - self.at_ms
         if not self.is_out or rounds < LAST_ROUNDS or ms < LAST_MS:
             return ""
         written = now.memory_dirty_rate * now.memory_page_size
         return (
-            f"it changes {written / MIB:.1f} MiB/s of its memory, and {now.memory_bps / MIB:.1f} "
-            f"MiB/s are sent: it would have to stand still for {now.downtime / 1000:.1f} s, and "
-            f"may for {self.downtime_ms / 1000:.1f} s"
+            f"the guest dirties memory at {written / MIB:.1f} MiB/s and the transfer rate is "
+            f"{now.memory_bps / MIB:.1f} MiB/s: the switchover would need "
+            f"{now.downtime / 1000:.1f} s of downtime, but the limit is "
+            f"{self.downtime_ms / 1000:.1f} s"
         )
 
 

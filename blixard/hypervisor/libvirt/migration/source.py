@@ -117,7 +117,9 @@ class Departure:
         halted = partial(asyncio.get_running_loop().call_soon_threadsafe, self._switch)
         try:
             dial = partial(_dial, self._uri, self._uuid, halted)
-            self._line = await self._answer(f"look at domain {self._uuid}", dial)
+            self._line = await self._answer(
+                f"open a connection to monitor domain {self._uuid}", dial
+            )
             if not self._patience.pace.downtime_ms:
                 await self._may_begin.wait()
             if self._stopped:
@@ -148,7 +150,9 @@ class Departure:
         self._may_begin.set()
         moving = self._moving
         while moving is not None and not moving.done():
-            await self._ask("stop the move of", live.abort)  # the job may not have started yet
+            await self._ask(
+                "abort the migration of", live.abort
+            )  # the job may not have started yet
             await asyncio.wait({moving}, timeout=ABORT_AGAIN_SECONDS)
         return moving is None or moving.exception() is not None
 
@@ -167,7 +171,7 @@ class Departure:
                 await self._look()
 
     async def _look(self) -> None:
-        seen = await self._ask("follow the move of", live.look)
+        seen = await self._ask("query the migration progress of", live.look)
         if seen is None or self._beside is not None:
             return  # the guest has left or is switching over: nothing to report or adjust
         now = seen.figures
@@ -190,7 +194,7 @@ class Departure:
 
     def _begin_beside(self) -> asyncio.Task[None]:
         if self._beside is None:
-            name = f"the rest of domain {self._uuid}"
+            name = f"switchover task of domain {self._uuid}"
             self._beside = spawn(self._at_switch(), name=name, on_failure=_defect)
         return self._beside
 
@@ -199,16 +203,20 @@ class Departure:
         limits = self._patience.limits(self._seen)
         if limits != self._limits and self._moving is not None:
             self._limits = limits
-            _log.info("domain %s moves within %d MiB/s, %d ms", self._uuid, *limits[:2])
+            _log.info(
+                "set the migration limits of domain %s: bandwidth %d MiB/s, downtime %d ms",
+                self._uuid,
+                *limits[:2],
+            )
             change = partial(live.change_limits, limits=limits)
-            await self._ask("limit the move of", change)
+            await self._ask("set the migration limits of", change)
 
     async def _share_disk_rate(self) -> None:
         """Pass the part of the rate limit that finished disks no longer use to the others."""
         speed, disks = self._patience.pace.mib_per_second, self._patience.workload.disks
         if speed and disks > 1 and self._sent.stage is Stage.DISKS:
             share = partial(live.share_disk_rate, mib_per_second=speed)
-            await self._ask("limit the disk transfer of", share)
+            await self._ask("limit the disk transfer rate of", share)
 
     def _outcome(self, moving: asyncio.Future[None]) -> bool:
         try:
@@ -216,12 +224,12 @@ class Departure:
         except libvirt.libvirtError as error:
             if self._stopped and is_aborted(error):
                 if self._hopeless:
-                    message = f"domain {self._uuid} does not get away while it runs"
+                    message = f"the live migration of domain {self._uuid} did not converge"
                     raise BlixardError(
                         Code.FAILED_PRECONDITION, f"{message}: {self._hopeless}"
                     ) from error
                 return False
-            problem = translate(error, f"move domain {self._uuid}")
+            problem = translate(error, f"migrate domain {self._uuid}")
             if error.get_error_code() in _BROKE and problem.code in _GENERAL:
                 raise BlixardError(
                     Code.UNAVAILABLE, problem.message, retry_after=RETRY_AFTER_SECONDS
@@ -244,10 +252,10 @@ class Departure:
                             return
         except (BlixardError, TimeoutError) as error:
             why = str(error)
-        _log.warning("domain %s may still be moving: %s", self._uuid, why)
+        _log.warning("the migration of domain %s may still be running: %s", self._uuid, why)
 
     async def _ask(self, operation: str, function: Callable[..., T]) -> T:
-        assert self._line is not None, "what is under way has one"
+        assert self._line is not None, "a running migration has a connection"
         call = partial(self._line.call, partial(function, uuid=self._uuid))
         return await self._answer(f"{operation} domain {self._uuid}", call)
 
@@ -266,7 +274,7 @@ def _discard_result(moving: asyncio.Future[None]) -> None:
 
 
 def _defect(error: BaseException) -> None:
-    _log.error("what goes along with a guest failed on a defect", exc_info=error)
+    _log.error("unexpected error in the switchover task of a live migration", exc_info=error)
 
 
 def _dial(uri: str, uuid: str, halted: Callable[[], object]) -> Line:
@@ -290,4 +298,4 @@ def _lived(
         try:
             halted()
         except RuntimeError:
-            _log.debug("a guest moved on after the event loop had ended")
+            _log.debug("ignoring a switchover event that arrived after the event loop closed")

@@ -41,7 +41,7 @@ def snapshot_at_berth(xml: str, berth: Berth) -> str:
     root = fromstring(xml)  # noqa: S314 - as above
     for domain in (domain for tag in ("domain", "inactiveDomain") for domain in root.iterfind(tag)):
         name = domain.find("name")
-        assert name is not None, "every domain has one"
+        assert name is not None, "every domain has a name element"
         name.text = berth.name
         _leave_out_implied(domain)
         _move(domain, berth, strict=False)
@@ -54,7 +54,7 @@ def _leave_out_implied(domain: Element) -> None:
     libvirt does the same automatically for a live migration.
     """
     devices = domain.find("devices")
-    assert devices is not None, "every domain has some"
+    assert devices is not None, "every domain has a devices element"
     for watchdog in devices.findall("watchdog[@model='itco']"):
         devices.remove(watchdog)
 
@@ -62,7 +62,7 @@ def _leave_out_implied(domain: Element) -> None:
 def _move(root: Element, berth: Berth, *, strict: bool = True) -> None:
     mark = root.find(_MARK)
     if mark is None:
-        raise _stuck("its definition has no mark of ours")
+        raise _stuck("its definition has no Blixard metadata")
     files = _Files(mark.get("directory", ""), berth.directory)
     mark.set("directory", berth.directory)
     mark.set("owner", berth.owner)
@@ -79,17 +79,17 @@ def _move(root: Element, berth: Berth, *, strict: bool = True) -> None:
             if strict:
                 raise
     for log in (log for path in _LOGS for log in root.iterfind(path)):
-        log.set("file", files.moved(log.get("file", ""), "its console's log"))
+        log.set("file", files.moved(log.get("file", ""), "its console log"))
     nvram = root.find("os/nvram")
     if nvram is not None and nvram.text:
-        nvram.text = files.moved(nvram.text, "the variables of its firmware")
+        nvram.text = files.moved(nvram.text, "its UEFI variables file")
 
 
 _OF_THE_HOST = {
-    "hostdev": "a device of the host",
-    "filesystem": "a directory of the host",
-    "shmem": "memory that it shares on the host",
-    "redirdev": "a USB device from elsewhere",
+    "hostdev": "a host passthrough device",
+    "filesystem": "a shared host directory",
+    "shmem": "a shared memory device",
+    "redirdev": "a redirected USB device",
 }
 
 
@@ -100,10 +100,11 @@ def what_stays(xml: str) -> str:
         if device.tag in _OF_THE_HOST:
             return f"it has {_OF_THE_HOST[device.tag]}"
     if root.find("devices/tpm/backend[@type='passthrough']") is not None:
-        return "it has the TPM of the host"  # an emulated TPM's state migrates with the memory
+        # an emulated TPM's state migrates with the memory
+        return "it uses the host's TPM (passthrough)"
     for disk in root.iterfind("devices/disk"):
         if disk.get("type") != "file":
-            return f"its disk {target(disk)} is no file"
+            return f"its disk {target(disk)} is not a file"
     return ""
 
 
@@ -117,7 +118,7 @@ class _Files:
     def moved(self, path: str, what: str) -> str:
         """Return the target's path for a file in the domain's directory."""
         if PurePosixPath(path).parent != self._old:
-            raise _stuck(f"{what}, {path}, lies outside its directory {self._old}")
+            raise _stuck(f"{what}, {path}, is outside the domain directory {self._old}")
         return str(self._new / PurePosixPath(path).name)
 
 
@@ -128,13 +129,13 @@ def _move_disk(disk: Element, files: _Files, berth: Berth) -> None:
     if name in {CDROM, DRIVERS}:
         disc = berth.cdrom_path if name == CDROM else berth.drivers_path
         if not disc:
-            raise _stuck("its CD-ROM drive still has a disc that it is to have no more")
+            raise _stuck("its CD-ROM drive still contains a disc that is to be ejected")
         source.set("file", disc)
         return
     if is_volume(disk):
         volume = volume_name(disk)
         if volume not in berth.volumes:
-            raise _stuck(f"it still has volume {volume}, which it is to have no more")
+            raise _stuck(f"it still has volume {volume}, which is to be detached")
         source.set("file", berth.volumes[volume])
     else:
         source.set("file", files.moved(source.get("file", ""), f"its disk {name}"))
@@ -148,17 +149,17 @@ def _move_disk(disk: Element, files: _Files, berth: Berth) -> None:
 def _move_base(disk: Element, berth: Berth) -> None:
     base = disk.find("backingStore/source")
     if base is None:
-        raise _stuck("its definition does not say what its root disk is built on")
+        raise _stuck("its definition does not specify the backing file of its root disk")
     base.set("file", berth.base_path)
 
 
 def _move_card(mac: str, element: Element, berth: Berth) -> None:
     """Point a NIC at the target's network. Keep its PCI address; the target names the tap."""
     if mac not in berth.cards:
-        raise _stuck(f"it still has card {mac}, which it is to have no more")
+        raise _stuck(f"it still has NIC {mac}, which is to be removed")
     kind, source = berth.cards[mac]
     if (read_card(element).kind == USER) != (kind == USER):
-        raise _stuck(f"card {mac} changes between the user network and another one")
+        raise _stuck(f"NIC {mac} would switch between the user network and another network")
     element.set("type", kind)
     for tag in ("source", "target", "actual"):
         for part in element.findall(tag):
@@ -168,4 +169,4 @@ def _move_card(mac: str, element: Element, berth: Berth) -> None:
 
 
 def _stuck(why: str) -> BlixardError:
-    return BlixardError(Code.FAILED_PRECONDITION, f"the guest cannot move while it runs: {why}")
+    return BlixardError(Code.FAILED_PRECONDITION, f"the guest cannot be live-migrated: {why}")

@@ -52,7 +52,7 @@ class AddressWatch:
         try:
             self._neighbours.open()
         except OSError as error:
-            _log.warning("addresses on bridges are not followed: %s", error)
+            _log.warning("cannot watch for guest address changes on bridges: %s", error)
         self.follow_leases()
 
     async def close(self) -> None:
@@ -106,7 +106,7 @@ class AddressWatch:
                     if not await watch.changed():
                         return
         except (OSError, BlixardError) as error:
-            _log.info("leases are not followed: %s", error)
+            _log.info("cannot watch the DHCP leases: %s", error)
 
     async def _read_at_last(self) -> Leases:
         """Read the leases, retrying while libvirt is unavailable. Other errors propagate."""
@@ -117,6 +117,6 @@ class AddressWatch:
             except BlixardError as error:
                 if error.code is not Code.UNAVAILABLE:
                     raise
-                _log.debug("cannot read the leases now: %s", error)
+                _log.debug("failed to read the DHCP leases, retrying: %s", error)
             await asyncio.sleep(delay)
             delay = min(2 * delay, RETRY_SECONDS_MAX)

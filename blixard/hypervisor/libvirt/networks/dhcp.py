@@ -129,7 +129,7 @@ def keep_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str, st
         return
     file, text = Path(found.names_file), names_text(names)
     with _turn:
-        with file_errors("keeping names for guests"):
+        with file_errors("updating the DNS names of guests"):
             if text == (file.read_text() if file.exists() else ""):
                 return
             if text:
@@ -142,7 +142,7 @@ def keep_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str, st
 def _write(file: Path, text: str) -> None:
     """Replace the file atomically. No fsync: like the network, it need not survive a reboot."""
     partial = partial_path(file)
-    with file_errors("keeping addresses for guests"):
+    with file_errors("updating the DHCP reservations of guests"):
         if not file.parent.exists():  # libvirt creates it with the host's first network
             file.parent.mkdir(exist_ok=True)
             file.parent.chmod(0o755)  # as libvirt does, whatever the umask: dnsmasq runs as nobody
@@ -158,7 +158,7 @@ def _have_read(name: str) -> None:
         if f"/{name}.conf\0".encode() in Path(f"/proc/{pid}/cmdline").read_bytes():
             os.kill(pid, signal.SIGHUP)
     except (OSError, ValueError) as error:
-        _log.warning("the DHCP server of network %s is not there: %s", name, error)
+        _log.warning("failed to signal the DHCP server of network %s: %s", name, error)
 
 
 def _update(network: Any, kept: Mapping[str, str], left: Mapping[str, str]) -> None:

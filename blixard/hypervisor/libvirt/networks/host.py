@@ -83,11 +83,12 @@ def _check_bridge(place: int, bridge: str, table: NetworkTable) -> None:
         return
     names = sorted(name for name, known in table.bridges.items() if known == bridge)
     network = names[0] if names else "?"
-    problem = "is no bridge" if (_INTERFACES / bridge).exists() else "does not exist"
+    problem = "is not a bridge" if (_INTERFACES / bridge).exists() else "does not exist"
     raise BlixardError(
         Code.FAILED_PRECONDITION,
-        f"network {network!r} is the bridge {bridge!r}, which {problem} on host "
-        f"{socket.gethostname()}: make it, or correct [networks.{network}] in the configuration",
+        f"network {network!r} uses the bridge {bridge!r}, which {problem} on host "
+        f"{socket.gethostname()}: create the bridge, or correct [networks.{network}] in the "
+        "configuration",
         field=f"nics.{place}.network",
     )
 
@@ -100,12 +101,13 @@ def _ensure_nat(connect: Any, table: NetworkTable, owner: str) -> None:
     route = colliding_route(table.nat_subnet, table.nat_name, _ROUTES.read_text())
     if route:
         raise _nat_problem(
-            f"{table.nat_subnet} overlaps the host's route {route}: set vm.nat_subnet to a free one"
+            f"{table.nat_subnet} overlaps the host's route {route}: set vm.nat_subnet to an "
+            "unused subnet"
         )
     if (_INTERFACES / table.nat_name).exists():
         raise _nat_problem(
-            f"the host has an interface {table.nat_name} that is not ours: remove it, or set "
-            "vm.nat_network to another name"
+            f"the host has an interface {table.nat_name} that Blixard does not manage: remove the "
+            "interface, or set vm.nat_network to another name"
         )
     xml = nat_xml(table, owner, str(begin(connect, table.nat_name, owner)))
     try:
@@ -115,20 +117,20 @@ def _ensure_nat(connect: Any, table: NetworkTable, owner: str) -> None:
             return  # a concurrent start of another guest created the network
         if "dnsmasq" in str(error):
             raise _nat_problem(
-                f"it needs dnsmasq: apt-get install dnsmasq-base ({error})"
+                f"the network requires dnsmasq: apt-get install dnsmasq-base ({error})"
             ) from error
-        raise _nat_problem(f"libvirt could not make it: {error}") from error
+        raise _nat_problem(f"libvirt failed to create the network: {error}") from error
 
 
 def _check_ours(network: Any, table: NetworkTable, owner: str) -> None:
     found = read_network(network.XMLDesc()).owner
     if found != owner or not network.isActive():
-        whose = "is not blixard's" if found is None else f"belongs to node {found!r}"
+        whose = "is not managed by Blixard" if found is None else f"belongs to node {found!r}"
         if found == owner:
             whose = "is not active"
         raise _nat_problem(
-            f"libvirt's network {table.nat_name!r} {whose} and is left alone: remove it (virsh "
-            f"net-destroy {table.nat_name}; virsh net-undefine {table.nat_name}), or set "
+            f"the libvirt network {table.nat_name!r} {whose}, so it was left unchanged: remove it "
+            f"(virsh net-destroy {table.nat_name}; virsh net-undefine {table.nat_name}), or set "
             "vm.nat_network to another name"
         )
 

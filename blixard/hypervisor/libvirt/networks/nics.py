@@ -90,8 +90,8 @@ def bring(
     if stuck:
         raise BlixardError(
             Code.UNAVAILABLE,
-            f"the guest has not let go of interface {', '.join(stuck)}, which has no link any "
-            "more: it goes when the guest does, or at its next start",
+            f"the guest has not released interface {', '.join(stuck)}, whose link is now down: "
+            "the interface is removed when the guest releases it, or at the guest's next start",
             field="nics",
             retry_after=RETRY_AFTER_SECONDS,
         )
@@ -182,8 +182,8 @@ def _plug_in(running: Any, new: Card, model: NicModel, *, boot_rom: bool) -> Non
             raise
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"the running guest has no free port for interface {new.mac}: it gets it at its next "
-            "start",
+            f"the running guest has no free PCI port for interface {new.mac}: the interface is "
+            "added at the guest's next start",
             field="nics",
         ) from error
 

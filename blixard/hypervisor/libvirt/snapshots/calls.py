@@ -43,7 +43,7 @@ class SnapshotCalls:
     async def revert_note(self, uuid: str, order: int) -> None:
         note = partial(snapshots.note_revert, order=check_order(order))
         await self.client.call_serialized(
-            self.client.guests, f"note a revert of domain {uuid}", uuid, note
+            self.client.guests, f"record a snapshot revert of domain {uuid}", uuid, note
         )
 
     async def snapshot_revert(self, uuid: str, name: str, *, run: bool | None = None) -> None:
@@ -60,7 +60,7 @@ class SnapshotCalls:
             if back_to:
                 await self.readings.before_revert(uuid, back_to)
             else:
-                await self.jobs.make_way(uuid, "a snapshot is taken or deleted")
+                await self.jobs.make_way(uuid, "a snapshot is being taken or deleted")
             await self.client.memories.call(
                 operation, act, timeout_seconds=snapshots.TIMEOUT_SECONDS
             )

@@ -68,8 +68,8 @@ def create(connect: Any, /, *, uuid: str, owner: str, name: str, description: st
     if not domain.isActive() and is_saved(domain):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            "the domain was saved with its memory, which a snapshot of its disk would lack: start "
-            "it first",
+            "the domain has saved memory, which a disk snapshot would not include: start the "
+            "domain first",
         )
     _check_space(domain)
     try:
@@ -232,7 +232,8 @@ def _free_bytes(domain: Any) -> int | None:
 def _no_room(free: int, memory: int) -> BlixardError:
     return BlixardError(
         Code.RESOURCE_EXHAUSTED,
-        f"no space for the guest's memory: {memory // MIB} MiB, and {free // MIB} MiB are free",
+        f"not enough free space to save the guest's memory: {memory // MIB} MiB are needed, and "
+        f"{free // MIB} MiB are free",
     )
 
 
@@ -246,9 +247,13 @@ def _explain(domain: Any, error: libvirt.libvirtError) -> None:
     if error.get_error_code() not in _REFUSALS:
         return
     flash = "pflash" in domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE)
-    why = "its UEFI firmware keeps variables in a flash file" if flash else "it is made as it is"
+    why = (
+        "its UEFI firmware stores variables in a flash file"
+        if flash
+        else "its configuration is not supported"
+    )
     raise BlixardError(
         Code.FAILED_PRECONDITION,
-        f"this libvirt cannot take a snapshot of the domain, because {why}: {error}",
+        f"this version of libvirt cannot take a snapshot of the domain, because {why}: {error}",
         field="firmware" if flash else "",
     ) from error

@@ -93,7 +93,7 @@ def is_volume(disk: Element) -> bool:
 def volume_name(disk: Element) -> str:
     """Return the name of the volume that a disk element represents."""
     alias = disk.find("alias")
-    assert alias is not None, "volumes() gives only such"
+    assert alias is not None, "volumes() yields only disks with an alias"
     return alias.get("name", "").removeprefix(_ALIAS)
 
 

@@ -68,7 +68,9 @@ class Intake:
         while left and size - at >= _HEAD_BYTES:
             length = data[at] << 16 | data[at + 1] << 8 | data[at + 2]
             if length > PAYLOAD_BYTES_MAX:
-                raise ConnectionFault(ErrorCodes.FRAME_SIZE_ERROR, f"a frame of {length} bytes")
+                raise ConnectionFault(
+                    ErrorCodes.FRAME_SIZE_ERROR, f"frame too large: {length} bytes"
+                )
             end = at + _HEAD_BYTES + length
             if end > size:
                 break
@@ -96,5 +98,5 @@ class Intake:
             self._noise += 1
             if self._noise > NOISE_MAX:
                 raise ConnectionFault(
-                    ErrorCodes.ENHANCE_YOUR_CALM, "too many frames that carry nothing"
+                    ErrorCodes.ENHANCE_YOUR_CALM, "too many frames without payload"
                 )

@@ -169,7 +169,7 @@ class Channels:
         await asyncio.gather(*(channel.close() for channel in channels))
 
     def _channel(self, member: int, target: str) -> Any:
-        assert self._credentials is not None, "present() comes first"
+        assert self._credentials is not None, "present() must be called first"
         peer = NodeIdentity(cluster_id=self.me.cluster_id, name="", number=member)
         # Verify the node's identity in the certificate, regardless of the address used.
         options = (*_OPTIONS, ("grpc.ssl_target_name_override", peer.host))
@@ -182,4 +182,4 @@ class Channels:
 
 
 def _failed(error: BaseException) -> None:
-    _log.error("cannot close a connection to a member", exc_info=error)
+    _log.error("failed to close a connection to a member", exc_info=error)

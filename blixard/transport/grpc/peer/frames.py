@@ -95,10 +95,13 @@ class Joiner:
             content = b"".join((*self._pieces, content))
             self._pieces.clear()
         elif kind != bytes((_Content.BATCH,)):
-            raise BlixardError(Code.INVALID_ARGUMENT, f"no frame of messages begins with {kind!r}")
+            raise BlixardError(
+                Code.INVALID_ARGUMENT, f"unknown type {kind!r} of a Raft message frame"
+            )
         try:
             return _decoder.decode(content)
         except (msgspec.MsgspecError, ValueError) as error:
             raise BlixardError(
-                Code.INVALID_ARGUMENT, f"{len(content)} bytes are no messages: {error}"
+                Code.INVALID_ARGUMENT,
+                f"failed to decode {len(content)} bytes as Raft messages: {error}",
             ) from error

@@ -66,7 +66,7 @@ class Guard:
         except TimeoutError as error:
             if not limit.expired():
                 raise
-            message = f"{peer.name} ({peer.number}) is no member of this cluster any more"
+            message = f"{peer.name} ({peer.number}) is no longer a member of this cluster"
             raise self._admission.refused(NO_MEMBER, context.peer(), message) from error
         finally:
             calls.discard(limit)
@@ -80,5 +80,5 @@ class Guard:
     def unproved(self) -> None:
         """Record a connection that ended or stalled before its peer was authenticated."""
         self._admission.refused(
-            UNPROVED, "", "a caller has no certificate that this cluster's CA signed"
+            UNPROVED, "", "a caller did not present a certificate signed by this cluster's CA"
         )

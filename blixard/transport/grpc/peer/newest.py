@@ -37,7 +37,7 @@ class Newest:
             if not limit.expired():
                 raise
             raise BlixardError(
-                Code.UNAVAILABLE, "a newer call of this member took its place"
+                Code.UNAVAILABLE, "superseded by a newer call from the same member"
             ) from error
         finally:
             if self._limits.get(key) is limit:

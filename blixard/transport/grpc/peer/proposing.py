@@ -87,7 +87,9 @@ class Proposer:
         proposal = _Proposal(tuple(payloads), asyncio.get_running_loop().create_future())
         if self._bytes and self._bytes + proposal.size > _WAITING_BYTES_MAX:
             raise BlixardError(
-                Code.UNAVAILABLE, "too many commands wait for the leader", retry_after=1.0
+                Code.UNAVAILABLE,
+                "too many commands are waiting to be sent to the leader",
+                retry_after=1.0,
             )
         self._bytes += proposal.size
         self._waiting.append(proposal)
@@ -103,7 +105,7 @@ class Proposer:
 
     async def _run(self) -> None:
         """Send proposals until the stream fails. The next proposal starts a new task."""
-        failure = BlixardError(Code.UNAVAILABLE, "the way to the leader was closed")
+        failure = BlixardError(Code.UNAVAILABLE, "the connection to the leader was closed")
         try:
             while True:
                 await self._converse()

@@ -115,7 +115,9 @@ class Sender:
     def _broken(self, error: BlixardError) -> None:
         """Drop the queue, which would be stale after a reconnect, and let Raft resend."""
         if str(error) != self._said:
-            _log.warning("cannot send to a member", member=self._member, error=str(error))
+            _log.warning(
+                "failed to send Raft messages to a member", member=self._member, error=str(error)
+            )
         self._said = str(error)
         if not self._connected:
             self._absent(self._member, self._target)

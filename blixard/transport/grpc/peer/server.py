@@ -162,7 +162,9 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         purpose and waits for it.
         """
         if purpose not in self._answers:
-            raise BlixardError(Code.UNAVAILABLE, "this node does not serve yet", retry_after=1.0)
+            raise BlixardError(
+                Code.UNAVAILABLE, "this node is not serving requests yet", retry_after=1.0
+            )
         turn = (
             nullcontext() if purpose in (IMAGE, STANDBY) else self._newest.turn((member, purpose))
         )
@@ -200,9 +202,9 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
 
     async def _nothing(self, _: Any, context: Any) -> None:
         error = (
-            BlixardError(Code.UNAVAILABLE, "this node does not serve yet", retry_after=1.0)
+            BlixardError(Code.UNAVAILABLE, "this node is not serving requests yet", retry_after=1.0)
             if self._api is None
-            else BlixardError(Code.UNSUPPORTED, "members have no such call for each other")
+            else BlixardError(Code.UNSUPPORTED, "this call is not supported between members")
         )
         await abort(context, error)
 
@@ -233,5 +235,5 @@ def _bound(address: object, bind: Callable[[], int]) -> int:
     except RuntimeError as error:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"cannot listen on {address}: it is in use, or not an address of this host",
+            f"cannot listen on {address}: the address is in use, or does not belong to this host",
         ) from error

@@ -42,7 +42,7 @@ async def send(lines: Lines, to: int, message: Message, snapshot: SnapshotFile) 
         await line.finish()
     except OSError as error:
         raise BlixardError(
-            Code.UNAVAILABLE, f"the snapshot {snapshot.path} cannot be read: {error}"
+            Code.UNAVAILABLE, f"cannot read the snapshot {snapshot.path}: {error}"
         ) from error
     finally:
         line.close()

@@ -118,7 +118,9 @@ class Stream:
             return self._said[0]
         details = error.details() if isinstance(error, grpc.aio.AioRpcError) else ""
         reason = details or "the call has ended"
-        return Unreachable(Code.UNAVAILABLE, f"the member at {self.target} is gone: {reason}")
+        return Unreachable(
+            Code.UNAVAILABLE, f"lost the connection to the member at {self.target}: {reason}"
+        )
 
 
 def _check_cancelled() -> None:

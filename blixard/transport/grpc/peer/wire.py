@@ -51,7 +51,7 @@ class Peers:
 
 
 def _log_defect(error: BaseException) -> None:
-    _log.critical("talking to a member failed on a defect", exc_info=error)
+    _log.critical("unexpected error in communication with a member", exc_info=error)
 
 
 class PeerWire:

@@ -43,7 +43,7 @@ def words(end: ConnectionTerminated) -> str:
     if end.reason_phrase:
         return end.reason_phrase
     if end.error_code in _CERTIFICATES:
-        return "the certificate was refused"
+        return "the certificate was rejected"
     return f"closed with code {end.error_code:#x}" if end.error_code else "closed"
 
 

@@ -38,7 +38,7 @@ class Identity:
         try:
             verifier.verify(client, [])
         except VerificationError as error:
-            return f"its certificate is not one of this cluster: {error}"
+            return f"its certificate was not issued by this cluster's CA: {error}"
         return ""
 
     def client(self, settings: Settings, *, alpn: str, server_name: str) -> QuicConfiguration:

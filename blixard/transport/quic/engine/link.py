@@ -107,7 +107,7 @@ class Link:
     def open(self, reader: Reader) -> Stream:
         """As ports.Connection."""
         if self._streams.draining:
-            why = endings.words(self.end) if self.end else "this node is closing it"
+            why = endings.words(self.end) if self.end else "this node is closing the connection"
             raise BlixardError(Code.UNAVAILABLE, f"the connection has ended: {why}")
         return self._streams.open(reader)
 
@@ -262,7 +262,7 @@ class Link:
     def _establish(self) -> None:
         certificate = self._core.certificate
         if certificate is None:
-            self.refuse(endings.CERTIFICATE_REQUIRED, "a certificate is needed")
+            self.refuse(endings.CERTIFICATE_REQUIRED, "a client certificate is required")
             return
         self.certificate = certificate
         self.alpn = self._core.alpn

@@ -44,7 +44,7 @@ class CoreStream:
         """As ports.Stream."""
         if self.over or self.stopped:
             return True
-        assert not self.said_end, "the end of this stream was written before"
+        assert not self.said_end, "cannot write after the end of the stream"
         self.said_end = end
         return self._streams.write(self, data, end)
 

@@ -39,7 +39,9 @@ class Vigil:
         self._pinged_at = 0.0
         self._doubted_at: float | None = None
         self._trusted = False
-        self._limit = self._loop.call_later(settings.connect_seconds, give_up, "no answer in time")
+        self._limit = self._loop.call_later(
+            settings.connect_seconds, give_up, "the handshake timed out"
+        )
         self._verdict: asyncio.TimerHandle | None = None
 
     @property
@@ -73,7 +75,7 @@ class Vigil:
         fails to answer a ping.
         """
         if not self._trusted:
-            self._give_up("nobody listens there")
+            self._give_up("no listener on that port")
         elif self._doubted_at is None:
             self._doubted_at = self.heard_at
             self._ping()
@@ -89,4 +91,4 @@ class Vigil:
         silent = self._doubted_at == self.heard_at
         self._doubted_at = None
         if silent:
-            self._give_up("nobody listens there any more")
+            self._give_up("no listener on that port any more")
